@@ -29,7 +29,13 @@ def alerts(*states, step_s=2):
         reading = readings.add_sample(
             sample(number * step_s, *(state if isinstance(state, list) else [state]))
         )
-    kinds = (*lost_data.KINDS, evicted_queues.EVICTED_QUEUES)
+    kinds = (
+        lost_data.FLUSHED,
+        lost_data.EMPTIED,
+        lost_data.FALLEN,
+        lost_data.SAVES_OFF,
+        evicted_queues.EVICTED_QUEUES,
+    )
     return {each.kind: each for each in reading.alerts if each.kind in kinds and each.severity != "notice"}
 
 
@@ -110,7 +116,7 @@ def test_an_ordinary_day_has_no_warning(name):
 def test_even_the_notice_of_a_flush_has_the_whole_command():
     state = flushed(5000, uptime_in_seconds=60, aof_enabled=1, probe_all_settings='{"dir": "/data"}')
     [alert] = Readings().add_sample(sample(0, state)).alerts
-    assert (alert.severity, alert.steps[-1].command) == (
+    assert (alert.severity, str(alert.steps[-1].command)) == (
         "notice",
         "`gossamer restore /data/ a:1 --undo-flush`",
     )
@@ -127,9 +133,10 @@ def test_the_steps_stay_the_same_while_the_operator_follows_them():
         return flushed(keys if times else 50, times, aof_enabled=1, probe_all_settings=settings)
 
     first = alerts(state(0, "70"), state(1, "70"))["flushed"]
-    assert first.steps[0].command.endswith("percentage 0`") and first.steps[-1].command.endswith(
-        "percentage 70`"
-    )
+    assert [first.steps[index].command.arguments[-2:] for index in (0, -1)] == [
+        ("auto-aof-rewrite-percentage", "0"),
+        ("auto-aof-rewrite-percentage", "70"),
+    ]
     assert alerts(state(0, "70"), state(1, "70"), state(1, "0"))["flushed"].steps == first.steps
     restored = [state(0, "70"), state(1, "70"), state(1, "0", keys=50)]
     assert alerts(*restored, step_s=20)["saves-off"].steps == first.steps[-1:]

@@ -46,7 +46,9 @@ def plans_at_once(*arguments):
 
 
 def commands_of(plans):
-    return [step["command"] for plan in plans for step in plan["steps"] if step["command"]]
+    """Without those for a primary whose files are newer than its replica."""
+    steps = [step for plan in plans for step in plan["steps"] if step["command"]]
+    return [step["command"] for step in steps if (step["condition"] or {}).get("name") != "newer-files"]
 
 
 def wait_until_linked(*servers):
@@ -182,7 +184,7 @@ def test_a_repaired_login_does_not_empty_the_replica(stack, product, has_disk):
     findings, plans = [], []
     wait_until(has_finding)
     assert [step["number"] for step in plans[0]["steps"] if step["command"].endswith(" SAVE")] == [1], plans
-    ProcessOperator([primary, replica], values={"PASSWORD": "new"}).follow(plans)
+    ProcessOperator([primary, replica], values={"PRIMARY_PASSWORD": "new"}).follow(plans)
     check_keys(primary, replica)
     assert all(each["remedy"].startswith((SAVE_FIRST, "Save the data")) for each in findings), findings
 
@@ -196,8 +198,8 @@ def test_a_replica_that_awaits_an_older_snapshot_is_detached(stack, product):
     primary.arguments += ["--repl-diskless-sync-delay", "600"]
     primary.start()
     primary.wait_for_info(connected_slaves=1)
-    ends_delay = {"a replica of": lambda: do(primary, "CONFIG SET repl-diskless-sync-delay 0")}
-    ProcessOperator([primary, replica], ends_delay).follow(plans_at_once(at(primary)))
+    ProcessOperator([primary, replica]).follow(plans_at_once(at(primary)))
+    do(primary, "CONFIG SET repl-diskless-sync-delay 0")
     check_keys(primary, replica)
 
 
@@ -289,7 +291,7 @@ def test_a_primary_that_restarted_without_its_history_may_lack_writes(has_aof, u
 
 
 def test_an_empty_replica_is_not_preferred_to_the_files_of_its_primary():
-    *_, start, promote = steps_of(down(), orphan(**data(0)))
+    *_, start, promote, _, _ = steps_of(down(), orphan(**data(0)))
     assert start.endswith("Start a:1.") and promote.startswith("Or, ") and "loses all keys of a:1" in promote
 
 
@@ -354,8 +356,20 @@ def test_a_replica_that_claims_slots_with_an_old_epoch_is_saved(shard):
 
 
 def test_a_replica_that_was_never_linked_may_be_stale_or_misdirected():
-    first, _, _, promote, *_ = steps_of(down(), orphan(master_link_down_since_seconds=-1))
-    assert "at another address" in first and "from the primary's files" in promote
+    steps = steps_of(down(), orphan(master_link_down_since_seconds=-1))
+    [promote] = [each for each in steps if "gossamer failover" in each]
+    assert "at another address" in steps[0] and "from the primary's files" in promote
+
+
+@pytest.mark.parametrize(("unlinked_s", "asks"), [(60, False), (600, True)])
+def test_the_files_of_a_primary_are_compared_only_if_it_may_have_outlived_the_link(unlinked_s, asks):
+    primary = {"name": NAME, "ip": "a", "port": "1", "runid": "x", "flags": "s_down", "s-down-time": "60000"}
+    view = json.dumps(
+        [primary | {"last-ok-ping-reply": "60000"}, [{"ip": "b", "port": "1", "flags": "slave"}], []]
+    )
+    nodes = down(), orphan(master_link_down_since_seconds=unlinked_s)
+    steps = str(steps_of(*nodes, node("s:1", SENTINEL, 0, probe_sentinel_view=view), kind="sentinel"))
+    assert "gossamer failover" in steps and ("files are newer" in steps) == asks
 
 
 def test_the_foreign_keys_of_a_new_replica_are_restored_only_if_the_operator_misses_keys():

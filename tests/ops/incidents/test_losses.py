@@ -29,10 +29,9 @@ def steps_for(kind, server):
 
 
 def follow(steps, server):
-    """The conditional steps concern the application."""
-    ProcessOperator([server]).follow(
-        [{"steps": [step for step in steps if not step["text"].startswith("If ")]}]
-    )
+    """The tasks concern the application."""
+    by_hand = dict.fromkeys(["stop-deleting-client", "deny-flushes"], lambda: None)
+    ProcessOperator([server], by_hand).follow([{"steps": steps}])
 
 
 @pytest.mark.sample(3)

@@ -9,8 +9,9 @@ from support.network.links import Link
 from support.servers import ServerProcess, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.tools.data_path import at, do
-from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, repeating
+from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination, repeating
 from support.tools.manager import run_tool
+from support.tools.plans import ProcessOperator
 from support.tools.system_incidents import (
     GOSSAMER,
     QUICK,
@@ -55,7 +56,7 @@ def test_too_few_replicas_to_write(stack, product):
             is_hurt,
             "min-replicas",
             ["min-replicas-to-write is 1", "NOREPLICAS"],
-            by_hand=("missing replicas", replica.start),
+            by_hand={"copy-replica-files": lambda: None, "add-replicas": replica.start},
         )
     )
 
@@ -73,7 +74,7 @@ def test_a_client_writes_to_the_old_primary_after_a_failover(stack, product):
             lambda: writers[0](),
             "readonly",
             [at(old), "SET", "checkout"],
-            by_hand=(f"Point the clients at {at(new)}", writers.reverse),
+            by_hand=("point-clients", writers.reverse),
         )
     )
 
@@ -106,7 +107,7 @@ def test_a_replica_cannot_log_in(stack, product, settings, named, monkeypatch):
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
     _, replica, is_hurt = log_out_replica(stack, product, f"CONFIG SET {settings}")
     names = [at(replica), named, "MASTERDOWN"]
-    check_incident(Incident([at(replica)], is_hurt, "masterauth", names, {"PASSWORD": "secret"}))
+    check_incident(Incident([at(replica)], is_hurt, "masterauth", names, {"PRIMARY_PASSWORD": "secret"}))
 
 
 @mainly_on(VALKEY)
@@ -154,7 +155,9 @@ def test_the_network_to_a_replica_drops_everything(stack, product):
     link.stall(600)
     is_hurt = unreplicated(stack, primary)
     check_incident(
-        Incident([at(primary)], is_hurt, "stalled", ["Nothing has arrived"], by_hand=("network", link.heal))
+        Incident(
+            [at(primary)], is_hurt, "stalled", ["Nothing has arrived"], by_hand=("repair-network", link.heal)
+        )
     )
 
 
@@ -163,7 +166,11 @@ def test_wait_asks_for_a_replica_that_is_gone(stack, product):
     primary, replica = replicated(stack, product)
     replica.crash()
     writers = [unreplicated(stack, primary), writing(stack, primary)]
-    by_hand = {"missing replicas": replica.start, "Lower the number": writers.reverse}
+    by_hand = {
+        "copy-replica-files": lambda: None,
+        "add-replicas": replica.start,
+        "lower-wait": writers.reverse,
+    }
     check_incident(Incident([at(primary)], lambda: writers[0](), "wait", ["WAIT"], by_hand=by_hand))
 
 
@@ -198,7 +205,7 @@ def test_a_writable_replica_takes_writes(stack, product):
             is_lost,
             "writable-replica",
             [at(replica)],
-            by_hand=("Point", repoint),
+            by_hand=("point-clients", repoint),
             servers=[replica],
         )
     )
@@ -218,7 +225,7 @@ def test_a_failover_waits_for_a_replica_that_never_catches_up(stack, product):
             is_hurt,
             "failover-stuck",
             ["waiting-for-sync", at(replica)],
-            by_hand=("Run the doctor again", lambda: first_finding(primary)),
+            by_hand=("run-doctor", lambda: first_finding(primary)),
         )
     )
 
@@ -263,7 +270,7 @@ def test_the_old_primary_still_takes_writes_after_a_promotion(stack, product):
             is_split,
             "two-primaries",
             [at(old)],
-            by_hand=("Point", repoint),
+            by_hand=("point-clients", repoint),
             servers=[old],
             keys=3,
         )
@@ -285,6 +292,70 @@ def test_a_group_loses_its_majority(stack, product):
         wait_until(lambda member=member: member.value("CONFIG", "SET", "quorum-timeout", 60) == b"OK")
     wait_until(lambda: not is_hurt())
     check_healthy([at(primary), "--ignore", "restarted"], is_hurt)  # the followers have crashed
+
+
+def hijacked(stack, product, *stranger_options):
+    """A server without a password, the stranger's server that it is told to replicate, and an application's write."""
+    [server] = replicated(stack, product, 0)
+    stranger = stack.enter_context(ServerProcess(product, [*QUICK, *stranger_options]))
+    do(server, "SET key 1")
+    return server, stranger, writing(stack, server, "ReadOnlyError")
+
+
+def check_ownership_is_asked_first(server, stranger, is_hurt):
+    wait_until(is_hurt)
+    with repeating(is_hurt):
+        status, findings, plans = examination([at(server)])
+    first, second, *_ = plans[0]["steps"]
+    assert status == 3 and first["condition"] == {"name": "foreign-primary", "servers": [at(stranger)]}, plans
+    assert first["command"].endswith(f"{server.port} REPLICAOF NO ONE") and "no password" in second["text"]
+    incidents = [each for each in findings if each["since"]]
+    assert all(f"If {at(stranger)} is not your server" in each["remedy"][:130] for each in incidents), (
+        findings
+    )
+    assert "users and passwords" not in str(plans)
+    operator = ProcessOperator([server], {"restrict-access": lambda: None})
+    operator.true_conditions.add("foreign-primary")
+    operator.follow(plans)
+    assert not is_hurt()
+    check_healthy([at(server)], is_hurt)
+
+
+@mainly_on(REDIS)
+def test_a_hijacked_server_replicates_a_stranger_that_answers(stack, product):
+    server, stranger, is_hurt = hijacked(stack, product)
+    do(server, f"REPLICAOF 127.0.0.1 {stranger.port}")
+    server.wait_for_info(master_link_status="up")
+    check_ownership_is_asked_first(server, stranger, is_hurt)
+
+
+@mainly_on(VALKEY)
+def test_a_hijacked_server_replicates_a_stranger_that_wants_a_login(stack, product):
+    server, stranger, is_hurt = hijacked(stack, product, "--requirepass", "theirs")
+    do(server, f"REPLICAOF 127.0.0.1 {stranger.port}")
+    check_ownership_is_asked_first(server, stranger, is_hurt)
+
+
+@mainly_on(REDIS)
+def test_a_hijacked_server_replicates_a_stranger_that_is_gone(stack, product):
+    server, stranger, is_hurt = hijacked(stack, product)
+    stranger.crash()
+    do(server, f"REPLICAOF 127.0.0.1 {stranger.port}")
+    check_ownership_is_asked_first(server, stranger, is_hurt)
+
+
+@mainly_on(VALKEY)
+def test_a_replica_whose_primary_was_not_named_is_not_taken_for_hijacked(stack, product):
+    """Not even if an administrator has attached it with REPLICAOF."""
+    replica, primary, _ = hijacked(stack, product)
+    do(primary, "SET key 2")
+    do(replica, f"REPLICAOF 127.0.0.1 {primary.port}")
+    replica.wait_for_info(master_link_status="up")
+    check_healthy([at(replica)])
+    primary.crash()
+    replica.wait_for_info(master_link_status="down")
+    [plan] = examination([at(replica)])[2]
+    assert plan["steps"][0]["action"] == {"name": "stop", "servers": [at(primary)]}, plan
 
 
 # -- healthy look-alikes ------------------------------------------------------------------------------------

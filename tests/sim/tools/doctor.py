@@ -95,7 +95,7 @@ class DoctorsOperator(Operator):
         if step["is_alternative"] and condition_of(step) in GIVING_UP:
             self.gone += self.scenario.injector.down
             self.scenario.injector.down.clear()
-        if step["is_alternative"] and condition_of(step) == "data-gone":
+        if step["is_alternative"] and condition_of(step) in ("data-gone", "replicas-stay-away"):
             for model in self.scenario.models:
                 model.stop()
             self.scenario.models.clear()  # the step says that it loses the keys
@@ -154,6 +154,12 @@ class DoctorsOperator(Operator):
 
     def holds_newer_files(self, *_):
         return False  # no scenario has a save between the loss of a link and that of the primary
+
+    def holds_still_down(self, server):
+        return not self.server_at(server).is_running
+
+    def holds_has_primary(self):
+        return any(each.info().get("role") == "master" for each in self.world.servers.values())
 
     def holds_start_fails(self, *_):
         return False

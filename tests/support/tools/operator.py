@@ -8,6 +8,8 @@ import re
 import shlex
 
 SHELL_VARIABLE = re.compile(r"\$\{(\w+):\?\}")
+# The conditions under which the doctor has mistaken which servers belong together.
+UNUSUAL = {"foreign-primary", "new-primary", "primary-moved", "replaced", "separate"}
 
 
 def shell_words(command, values=None):
@@ -28,6 +30,8 @@ class Operator:
     Servers are passed as addresses. An action's method returns False if the rest of the plan is to be left.
     """
 
+    true_conditions = frozenset()  # those of UNUSUAL that hold
+
     def perform(self, step):
         """Returns whether the plan continues."""
         step = typed_legacy(step)  # TRANSITIONAL
@@ -40,8 +44,13 @@ class Operator:
 
     def holds(self, condition):
         """A condition that the operator knows nothing about holds, so that its step is tried."""
+        if condition["name"] in UNUSUAL:
+            return condition["name"] in self.true_conditions
         decide = getattr(self, "holds_" + condition["name"].replace("-", "_"), None)
         return decide is None or decide(*condition["servers"])
+
+    def holds_no_newer_files(self, *servers):
+        return not self.holds_newer_files(*servers)
 
     def type(self, command):
         """Run a printed command. Returns whether the plan continues."""

@@ -98,6 +98,12 @@ class ProcessOperator(Operator):
     def holds_newer_files(self, *_):
         return "newer-files" in self.true_conditions
 
+    def holds_promoted(self, server):
+        return reports(self.server_at(server), b"role:master")
+
+    def holds_still_down(self, server):
+        return not is_running(self.server_at(server))
+
     def holds_start_fails(self, *_):
         return "start-fails" in self.true_conditions
 

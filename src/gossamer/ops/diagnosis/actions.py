@@ -130,6 +130,14 @@ class AwaitSync(Action):
 
 
 @dataclass(frozen=True)
+class Resynchronize(Action):
+    """Make this replica drop its data, and copy all of its primary's."""
+
+    name = "resynchronize"
+    server: str
+
+
+@dataclass(frozen=True)
 class RunDoctor(Action):
     """Leave this plan, and have a new one made."""
 

@@ -21,10 +21,6 @@ RESTART_RISK: Final = (
     "Promote a replica before you start its primary again, or it loses every write that the primary's files "
     "lack."
 )
-QUEUED: Final = "The replica waits for the synchronization of another replica"
-FETCHING: Final = (
-    "The replica is loading the data set"  # the alert for a full synchronization that needs no repair
-)
 
 
 def copy_of(node: NodeSample) -> Copy:
@@ -55,8 +51,13 @@ def lacks_most_keys(source: NodeSample, holder: NodeSample) -> bool:
 
 
 def was_replica(node: NodeSample) -> bool:
-    """Since its start."""
+    """Whether a server has replicated another one since its start."""
     return bool(node.number("total_net_repl_input_bytes"))
+
+
+def was_never_linked(replica: NodeSample) -> bool:
+    """Whether a replica has had no link since its start, or since it was last a primary."""
+    return replica.number("master_link_down_since_seconds") == -1
 
 
 def has_restarted_behind(source: NodeSample, holder: NodeSample) -> bool:
@@ -72,7 +73,7 @@ def has_restarted_behind(source: NodeSample, holder: NodeSample) -> bool:
 
 
 def is_member(node: NodeSample) -> bool:
-    """The members of a quorum compare their copies themselves."""
+    """Whether a server is in a quorum, whose members compare their copies themselves."""
     return node.status.quorum.is_member or node.status.quorum.is_self_electing
 
 
@@ -85,16 +86,18 @@ def distinct_copies(holders: Iterable[NodeSample]) -> list[NodeSample]:
     return kept
 
 
+def possible_sources(holder: NodeSample, sample: Sample, nodes: Mapping[str, NodeSample]) -> list[NodeSample]:
+    """The shard's primary and the server that a replica names, as far as they can send a snapshot."""
+    primary, address = sample.primary_of(holder), str(holder.status.primary)
+    named = nodes.get(address) or primary or NodeSample(address)
+    return [each for each in (primary, named) if each and each.state != DEAD and not each.status.is_link_down]
+
+
 def worse_source(
     holder: NodeSample, sample: Sample, nodes: Mapping[str, NodeSample], is_fetching: bool
 ) -> NodeSample | None:
     """A server that a replica without a link may come to replicate, and that may lack some of its writes."""
-    primary, address = sample.primary_of(holder), str(holder.status.primary)
-    sources = [
-        each
-        for each in (primary, nodes.get(address) or primary or NodeSample(address))
-        if each and each.state != DEAD and not each.status.is_link_down
-    ]
+    sources = possible_sources(holder, sample, nodes)
     if sources and not is_fetching:
         return next((each for each in sources if not has_all_writes(each, holder)), None)
     # Any failover may lose the last writes, and is often followed by a full synchronization.
@@ -108,7 +111,7 @@ def worse_source(
 
 
 def replicas_of(primary: NodeSample, sample: Sample) -> list[NodeSample]:
-    """Its direct replicas that answer."""
+    """The direct replicas of a primary that answer."""
     shard = sample.shards[primary.system, primary.shard]
     found = {node.address: node for node in shard if node.role == REPLICA and node.fields}
     direct = [node for node in found.values() if str(node.status.primary) not in found or is_member(node)]

@@ -37,7 +37,7 @@ class Evaluator:
         findings = without_disproved(self.run(rule for rule in RULES if not rule.is_risk))
         findings = [self.dated(finding) for finding in findings]
         findings = [with_changed_settings(finding, self.window) for finding in findings]
-        findings = with_recovery(findings, sample)
+        findings = with_recovery(findings, sample, self.window.evidence.passwordless)
         self.since = {(finding.kind, finding.place): finding.since for finding in findings}
         self.window.findings = causes_first(findings)
         return list(self.window.findings)

@@ -26,7 +26,7 @@ MEMORY_NOISE_BYTES: Final = 4 << 20  # what the buffers of clients may have adde
 
 
 def successes(node: NodeSample, commands: Iterable[str]) -> int:
-    """Since the server's start, or CONFIG RESETSTAT."""
+    """How often these commands have succeeded since the server's start, or since CONFIG RESETSTAT."""
     texts = filter(None, (node.fields.get(f"cmdstat_{name}") for name in commands))
     return sum(part_of(text, "calls") - part_of(text, "failed_calls") for text in texts)
 
@@ -49,9 +49,13 @@ class KeyCount:
     @classmethod
     def of(cls, node: NodeSample) -> KeyCount:
         return cls(
-            node.at, node.info.database_counts() or {}, count(node, "expired_keys"), count(node, "evicted_keys"),
-            successes(node, POPS), successes(node, DELETIONS),
-        )  # fmt: skip
+            at=node.at,
+            keys=node.info.database_counts() or {},
+            expired=count(node, "expired_keys"),
+            evicted=count(node, "evicted_keys"),
+            pops=successes(node, POPS),
+            deletions=successes(node, DELETIONS),
+        )
 
     def total(self, databases: Iterable[int] | None = None) -> int:
         return sum(self.keys.get(index, 0) for index in (self.keys if databases is None else databases))
@@ -86,12 +90,8 @@ def sign_of_missing_keys(node: NodeSample) -> str:
     changes = count(node, "rdb_changes_since_last_save") - successes(node, FLUSHES)
     if not keys and (loaded or changes > 0 or successes(node, WRITES)):
         return "It has no keys."
-    # A flush counts each key as a change. Other commands that do so would distort this.
-    deleted = changes - sum(
-        calls for name, calls in (node.info.calls() or {}).items() if name not in ("get", "info")
-    )
-    is_exact = not successes(node, (*MULTIPLE_WRITES, *DELETIONS))
-    if is_exact and deleted > FEW_KEYS and (deleted > keys or 0 not in databases):
+    deleted = flushed_changes(node, changes)
+    if deleted > FEW_KEYS and (deleted > keys or 0 not in databases):
         return (
             f"It has {number_of(keys, 'key')}, "
             f"and its count of changes suggests that {deleted} or more were deleted."
@@ -99,8 +99,17 @@ def sign_of_missing_keys(node: NodeSample) -> str:
     return ""
 
 
+def flushed_changes(node: NodeSample, changes: int) -> int:
+    """How many of a server's changes only a flush explains, which counts each key; 0 if other commands do so too."""
+    if successes(node, (*MULTIPLE_WRITES, *DELETIONS)):
+        return 0
+    return changes - sum(
+        calls for name, calls in (node.info.calls() or {}).items() if name not in ("get", "info")
+    )
+
+
 def has_few_keys_for_its_writes(node: NodeSample, writes_per_key: int) -> bool:
-    """A weak sign, since clients may write the same keys again and again. One large value keeps its memory."""
+    """Whether it has far fewer keys than were written. This is a weak sign: clients may rewrite the same keys."""
     keys = node.info.known_key_count()
     changes = max(successes(node, WRITES), count(node, "rdb_changes_since_last_save"))
     freed_bytes = count(node, "used_memory_peak") - count(node, "used_memory")

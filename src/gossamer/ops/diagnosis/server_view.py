@@ -20,7 +20,6 @@ from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 
 NAMED: Final = 3
-SEE_THE_LOG: Final = "its log says why it fails"  # the doctor replaces such a step if it can read the log
 RECENT_S: Final = 300  # for this long, what has stopped gets a notice
 
 

@@ -19,7 +19,6 @@ from gossamer.ops.diagnosis.evaluator import Evaluator
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, Finding
 from gossamer.ops.diagnosis.plan import Plan, plans_of
 from gossamer.ops.diagnosis.rules.availability import refuses_everyone
-from gossamer.ops.doctor.amendments import amended
 from gossamer.ops.doctor.collection import Collection, collect_evidence
 from gossamer.ops.doctor.gaps import Gap, gaps
 from gossamer.ops.doctor.output import (
@@ -164,8 +163,6 @@ def examine(collection: Collection, ignored: Container[str] = ()) -> Examination
     evaluator = Evaluator(collection.evidence)
     for sample in collection.samples:
         incidents = evaluator.evaluate(sample)
-    evaluator.window.findings = amended(incidents, evaluator.window)  # TRANSITIONAL
-    incidents = list(evaluator.window.findings)  # TRANSITIONAL
     unchecked = gaps(evaluator.window)
     risks = evaluator.risks()
     return Examination(

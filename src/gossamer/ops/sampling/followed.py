@@ -422,6 +422,7 @@ class FollowedSystem:
             self.primary_name,
             self.reached_at,
             self.moved,
+            [str(self.aliases.get(seed, seed)) for seed in self.seeds],
         )
 
 

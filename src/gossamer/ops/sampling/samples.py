@@ -107,9 +107,9 @@ class SystemSample:
     primary_name: str = ""  # by which Sentinels know it
     # For a cluster node that does not answer at the address that it announces: the seed at which it does.
     reached_at: dict[str, str] = field(default_factory=dict)
-    moved: dict[str, int] = field(
-        default_factory=dict
-    )  # those of them that hear no other node, with their bus ports
+    # Those of them that hear no other node, with their bus ports.
+    moved: dict[str, int] = field(default_factory=dict)
+    seeds: list[str] = field(default_factory=list)  # the servers that the user has named; empty if unknown
 
 
 @dataclass

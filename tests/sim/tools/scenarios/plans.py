@@ -73,7 +73,7 @@ class EmptyPrimary(DeadPrimary):
 
     def placeholders(self):
         is_replaced = any(each.info().get("role") == "master" for each in self.systems[0].servers[1:])
-        return {"PASSWORD": "old" if is_replaced else "new", "USER": "replication"}
+        return {"PRIMARY_PASSWORD": "old" if is_replaced else "new", "USER": "replication"}
 
     def break_system(self, primary, *_):
         self.models[0].stop()

@@ -11,7 +11,7 @@ from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_job import MoveJob
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.diagnosis.recovery.planner import Planner
+from gossamer.ops.diagnosis.recovery import endangered_copies
 from gossamer.replication.safe_start import SafeStart
 from gossamer.resp.pipelines import requests_bytes
 from gossamer.server.cluster.node import ClusterNode, SystemClusterBackend
@@ -320,7 +320,7 @@ MUTANTS = [
     ),
     Mutant(
         "the doctor restores a snapshot from before a move",
-        returning(Planner, "may_predate_move", False),
+        returning(endangered_copies, "may_predate_move", False),
         Case("reshard-keys", ("crash:a0@b0 BGSAVE#1",), way=1),
         "stale",
     ),

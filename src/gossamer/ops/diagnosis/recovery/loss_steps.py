@@ -11,15 +11,14 @@ from gossamer.ops.common.commands import (
     restore_command,
 )
 from gossamer.ops.common.reports import Info
+from gossamer.ops.diagnosis.actions import Condition, CopyDirectory, Task
 from gossamer.ops.diagnosis.key_counts import count, successes
 from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import NodeSample
 
 REWRITES: Final = "auto-aof-rewrite-percentage"
-WRITERS: Final = {
-    REWRITES: ("0", "AOF rewrites"),
-    "save": ("", "snapshots"),
-}  # with the value that stops them
+# The settings that overwrite files, each with the value that stops that, and what it writes.
+WRITERS: Final = {REWRITES: ("0", "AOF rewrites"), "save": ("", "snapshots")}
 
 
 def has_aof(node: NodeSample) -> bool:
@@ -37,8 +36,8 @@ def has_snapshot(node: NodeSample, settings: Info) -> bool:
     return "rdb_saves" not in node.fields and bool(settings.get("save"))
 
 
-def keeping_files(node: NodeSample, settings: Info, keeps_snapshot: bool) -> Iterator[Step]:
-    """`settings` are those from before the first step, so that the last one restores them."""
+def keep_files_steps(node: NodeSample, settings: Info, keeps_snapshot: bool) -> Iterator[Step]:
+    """Keep a server from overwriting its files. `settings` are those from before, which the last step restores."""
     names = [name for name, is_kept in ((REWRITES, has_aof(node)), ("save", keeps_snapshot)) if is_kept]
     risk = "" if has_aof(node) else "its new writes if it stops before they are on again"
     for name in names:
@@ -46,23 +45,23 @@ def keeping_files(node: NodeSample, settings: Info, keeps_snapshot: bool) -> Ite
         if settings.get(name) != off:
             stop = cli_command(node.address, "CONFIG", "SET", name, off)
             yield Step(f"At once, stop the {what} of {node.address}", stop, risk, SAVE)
-            yield resuming(node, name, settings.get(name))
+            yield resume_step(node, name, settings.get(name))
     if names:
-        yield Step(f"Copy the data directory of {node.address}", phase=SAVE)
+        yield Step(f"Copy the data directory of {node.address}", CopyDirectory(node.address), phase=SAVE)
 
 
-def resuming(node: NodeSample, name: str, value: str | None) -> Step:
-    command = "" if value is None else cli_command(node.address, "CONFIG", "SET", name, value)
-    return Step(
-        f"After the recovery, turn the {WRITERS[name][1]} of {node.address} on again", command, phase=PREVENT
-    )
+def resume_step(node: NodeSample, name: str, value: str | None) -> Step:
+    text = f"After the recovery, turn the {WRITERS[name][1]} of {node.address} on again"
+    if value is None:  # the former value is unknown
+        return Step(text, Task("resume-saves", node.address), phase=PREVENT)
+    return Step(text, cli_command(node.address, "CONFIG", "SET", name, value), phase=PREVENT)
 
 
-def left_undone(node: NodeSample, before: Info, now: Info) -> list[Step]:
-    """The last steps, as far as the first ones were followed and they were not."""
+def unfinished_steps(node: NodeSample, before: Info, now: Info) -> list[Step]:
+    """The steps that resume the saves which the operator has stopped, and not resumed yet."""
     stopped = (name for name, (off, _) in WRITERS.items() if now.get(name) == off)
     return [
-        resuming(node, name, before[name]) for name in stopped if before.get(name) not in (None, now[name])
+        resume_step(node, name, before[name]) for name in stopped if before.get(name) not in (None, now[name])
     ]
 
 
@@ -70,7 +69,9 @@ def path_of(settings: Info, name: str) -> str:
     return posixpath.join(settings.get("dir") or "DATA_DIRECTORY", name)
 
 
-def from_aof(holder: NodeSample, settings: Info, primary: str) -> Step:
+def aof_restore_step(
+    holder: NodeSample, settings: Info, primary: str, condition: Condition | None = None
+) -> Step:
     name = settings.get("appendfilename") or ""
     if folder := settings.get("appenddirname"):
         name = folder if name == "appendonly.aof" else f"{folder}/{name}.manifest"
@@ -78,33 +79,54 @@ def from_aof(holder: NodeSample, settings: Info, primary: str) -> Step:
         f"On the host of {holder.address}, restore the flushed keys from its AOF (--dry-run shows a preview)",
         restore_command(path_of(settings, name), primary, "--undo-flush"),
         phase=REJOIN,
+        condition=condition,
     )
 
 
-def from_snapshot(node: NodeSample, settings: Info, databases: Collection[int]) -> Step:
+def snapshot_restore_step(node: NodeSample, settings: Info, databases: Collection[int]) -> Step:
     path = path_of(settings, settings.get("dbfilename") or "dump.rdb")
     only = ["--db", *map(str, databases)] if len(databases) == 1 else []
     return Step(
-        f"On the host of {node.address}, add the missing keys as its last snapshot has them, unless a backup is newer",
+        f"On the host of {node.address}, add the missing keys as its last snapshot has them",
         restore_command(path, node.address, "--keys", "*", "--ttl", "keep", *only),
         phase=REJOIN,
+        condition=Condition("no-newer-backup", "Unless a backup is newer", (node.address,)),
     )
 
 
-def from_elsewhere(node: NodeSample) -> Step:
+def backup_restore_step(node: NodeSample) -> Step:
+    sources = "a backup, an older data directory or a disconnected replica"
     return Step(
-        f"If a backup, an older data directory or a disconnected replica has the keys of {node.address}, "
-        "add them with gossamer restore --keys '*' --ttl keep",
+        f"Add them to {node.address}",
+        restore_command("SOURCE", node.address, "--keys", "*", "--ttl", "keep"),
         phase=REJOIN,
+        condition=Condition("has-backup", f"If {sources} has the keys", (node.address,)),
     )
 
 
-def if_unintended(node: NodeSample, settings: Info, is_flush: bool) -> list[Step]:
-    """For a loss that is probably no accident. They change no setting."""
-    copy = f"If keys are missing, copy the data directory of {node.address} at once"
-    if not (is_flush and has_aof(node)):
-        return [Step(f"{copy}, and see Recovery in the manual", phase=SAVE)]
+def stop_deletion_steps(node: NodeSample, is_flush: bool) -> list[Step]:
+    address = node.address
+    if not is_flush:
+        unintended = Condition("unintended", "If that was not intended", (address,))
+        return [
+            Step("Stop what removes the keys", Task("stop-deleting-client", address), condition=unintended)
+        ]
+    unintended = Condition("unintended", "If the flush was not intended", (address,))
     return [
-        Step(f"{copy}; otherwise nothing needs to be done", phase=SAVE),
-        from_aof(node, settings, node.address),
+        Step("Stop the client", Task("stop-deleting-client", address), condition=unintended),
+        Step(
+            "Give its user the rules -flushall -flushdb", Task("deny-flushes", address), condition=unintended
+        ),
     ]
+
+
+def harmless_loss_steps(node: NodeSample, settings: Info, is_flush: bool) -> list[Step]:
+    """The steps for a loss that is probably no accident. They change no setting."""
+    address = node.address
+    missing = Condition("lost-keys", "If keys are missing", (address,))
+    copy = Step(
+        f"Copy the data directory of {address} at once", CopyDirectory(address), phase=SAVE, condition=missing
+    )
+    if is_flush and has_aof(node):
+        return [copy, aof_restore_step(node, settings, address, missing)]
+    return [copy, Step("See Recovery in the manual", Task("read-manual"), phase=REJOIN, condition=missing)]

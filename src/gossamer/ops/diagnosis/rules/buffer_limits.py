@@ -10,8 +10,8 @@ from gossamer.ops.common.amounts import size_text
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
+from gossamer.ops.diagnosis.recovery.sync_steps import disk_backlog_remedy, keeps_backlog_on_disk
 from gossamer.ops.diagnosis.rule import server_rule
-from gossamer.ops.diagnosis.rules.replica_links import disk_backlog_remedy, keeps_backlog_on_disk
 from gossamer.ops.diagnosis.server_log import ClosedClient, closed_clients
 from gossamer.ops.diagnosis.server_view import NAMED, Server, command_text, duration
 from gossamer.ops.diagnosis.steps import Step

@@ -12,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import Info
+from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.key_counts import DELETIONS, KeyCount, evicts_any_key, is_cache, successes
 from gossamer.ops.diagnosis.past_losses import (
@@ -72,66 +73,65 @@ class ShardKeys:
         self.moved_at = -SUDDEN_S  # when slots or keys last moved to another server
         self.looks_back_until = primary.at + WINDOW_S
         self.seen: dict[str, SeenLoss] = {}  # by kind
-        self.repairs: Counter[tuple[str, int]] = (
-            Counter()
-        )  # how often the keys came back, by kind and database
+        # How often the keys came back, by kind and database.
+        self.repairs: Counter[tuple[str, int]] = Counter()
         self.settings: dict[str, Info] = {}  # by address, from before the operator's first step
 
-    def alerts(self, server: Server) -> list[Finding]:
+    def findings(self, server: Server) -> list[Finding]:
         node, now = server.node, KeyCount.of(server.node)
-        if found := self.compare(server, now):
+        if found := self.new_loss(server, now):
             self.remember(found)
         self.last = node
+        self.add_count(now)
+        losses = {loss.kind: loss for loss in self.current_losses(server, now)}
+        if node.at <= self.looks_back_until:
+            self.add_past_losses(server, losses)
+        findings = [self.finding(server, loss) for loss in losses.values()]
+        if self.settings and not any(loss.is_serious for loss in losses.values()):
+            findings += self.reminders(server)
+        return findings
+
+    def add_count(self, now: KeyCount) -> None:
         if len(self.counts) > 1 and self.counts[-1].at - self.counts[-2].at < WINDOW_S:
             self.counts.pop()
         self.counts.append(now)
         while not 0 <= now.at - self.counts[0].at <= SUDDEN_S:
             self.counts.popleft()
-        losses = {loss.kind: loss for loss in self.current(server, now)}
-        if node.at <= self.looks_back_until:
-            for loss in filter(None, (past_flush(server), empty_start(server), stale_start(server))):
-                if losses.setdefault(loss.kind, loss) is loss and loss.is_serious:
-                    self.looks_back_until = max(
-                        self.looks_back_until, node.at + 2 * max(WINDOW_S, server.elapsed_s)
-                    )
-        alerts = [self.alert(server, loss) for loss in losses.values()]
-        if self.settings and not any(loss.is_serious for loss in losses.values()):
-            alerts += self.reminders(server)
-        return alerts
+
+    def add_past_losses(self, server: Server, losses: dict[Kind, Loss]) -> None:
+        """Add the losses from before the first sample, and keep looking for them while one is serious."""
+        for loss in filter(None, (past_flush(server), empty_start(server), stale_start(server))):
+            if losses.setdefault(loss.kind, loss) is loss and loss.is_serious:
+                until = server.node.at + 2 * max(WINDOW_S, server.elapsed_s)
+                self.looks_back_until = max(self.looks_back_until, until)
 
     def reminders(self, server: Server) -> Iterator[Finding]:
-        """A loss ends before the last step of its plan."""
+        """Report the saves that are still off. A loss ends before the last step of its plan."""
         before, self.settings = self.settings, {}
         for node in server.window.latest.shards[server.node.system, server.node.shard]:
             if (settings := before.get(node.address)) is None:
                 continue
-            steps = loss_steps.left_undone(node, settings, now := all_settings(node))
+            steps = loss_steps.unfinished_steps(node, settings, now := all_settings(node))
             if steps or not now:
                 self.settings[node.address] = settings
             if steps:
-                text, why = (
-                    "Snapshots or AOF rewrites are still off",
-                    "They were stopped after a loss of keys.",
-                )
+                text = "Snapshots or AOF rewrites are still off"
+                why = "They were stopped after a loss of keys."
                 yield Finding(WARNING, SAVES_OFF, Place.of(node), text, why, steps=tuple(steps))
 
-    def compare(self, server: Server, now: KeyCount) -> SeenLoss | None:
+    def new_loss(self, server: Server, now: KeyCount) -> SeenLoss | None:
+        """Find a loss between the last answer and this one."""
         node, last, before = server.node, self.last, self.counts[-1]
-        if node.slots != last.slots or node.fields.get("cmdstat_migrate") != last.fields.get(
-            "cmdstat_migrate"
-        ):
+        has_migrated = node.fields.get("cmdstat_migrate") != last.fields.get("cmdstat_migrate")
+        if node.slots != last.slots or has_migrated:
             self.moved_at = node.at
         if node.address != last.address or node.info.has_restarted_since(last.info):
             self.counts.clear()
             self.looks_back_until = 0.0
-            return replacement(last, node, before, now)
-        has_statistics = any(
-            name.startswith("cmdstat_") for name in last.fields
-        )  # otherwise the calls may be old
-        commands = tuple(name for name in FLUSHES if successes(node, [name]) > successes(last, [name]))
-        if commands and has_statistics:
+            return replacement_loss(last, node, before, now)
+        if commands := new_flushes(last, node):
             self.counts.clear()
-            found = flush(last, commands, before, now)
+            found = flush_loss(last, commands, before, now)
             if found.loss.databases:  # otherwise an earlier flush may be the one that has deleted the keys
                 self.looks_back_until = 0.0
             return found
@@ -141,7 +141,7 @@ class ShardKeys:
         if is_moving or was_reset or node.info.known_key_count() is None:
             self.counts.clear()
             return None
-        return fall(max(reversed(self.counts), key=KeyCount.total), now)
+        return sudden_loss(max(reversed(self.counts), key=KeyCount.total), now)
 
     def remember(self, found: SeenLoss) -> None:
         loss, known = found.loss, self.seen.get(found.loss.kind)
@@ -155,12 +155,12 @@ class ShardKeys:
             loss.who = known.loss.who if loss.kind == FALLEN else ""
             self.seen[loss.kind] = found
 
-    def current(self, server: Server, now: KeyCount) -> Iterator[Loss]:
+    def current_losses(self, server: Server, now: KeyCount) -> Iterator[Loss]:
+        """The remembered losses that are still worth reporting. The others are forgotten."""
         for kind, seen in list(self.seen.items()):
             loss, age_s = seen.loss, now.at - seen.loss.at
             if kind != EMPTIED and not loss.who and age_s <= SUDDEN_S:  # clients are listed a little later
-                used = [name for name in loss.commands or DELETIONS if server.successes(name)]
-                loss.who = server.senders(name for name in used if name in server.clients.senders)
+                loss.who = culprits(server, loss)
             if kind == FLUSHED and any(map(server.successes, FLUSHES)):
                 yield replace(loss, is_serious=not seen.is_harmless)
             elif seen.is_repaired(now):
@@ -176,25 +176,37 @@ class ShardKeys:
             self.settings[node.address] = all_settings(node)
         return self.settings[node.address]
 
-    def alert(self, server: Server, loss: Loss) -> Finding:
-        steps = (
-            self.steps(server, loss)
-            if loss.is_serious
-            else loss_steps.if_unintended(server.node, all_settings(server.node), loss.kind == FLUSHED)
-        )
-        proviso = " If that was intended, nothing needs to be done." if loss.is_serious else ""
+    def finding(self, server: Server, loss: Loss) -> Finding:
+        if loss.is_serious:
+            severity, steps = WARNING, list(self.recovery_steps(server, loss))
+            why = f"{loss.why} If that was intended, nothing needs to be done."
+        else:
+            severity, why = NOTICE, loss.why
+            steps = loss_steps.harmless_loss_steps(
+                server.node, all_settings(server.node), loss.kind == FLUSHED
+            )
         return server.finding(
-            WARNING if loss.is_serious else NOTICE, loss.kind, loss.text, loss.why + proviso,
-            steps, who=loss.who, since=loss.at, leads_to=["errors"],
-        )  # fmt: skip
+            severity,
+            loss.kind,
+            loss.text,
+            why,
+            steps,
+            who=loss.who,
+            since=loss.at,
+            leads_to=["errors"],
+            variant=loss.variant,
+        )
 
-    def steps(self, server: Server, loss: Loss) -> Iterator[Step]:
+    def recovery_steps(self, server: Server, loss: Loss) -> Iterator[Step]:
         node, settings = server.node, self.settings_of(server.node)
         if loss.kind == EMPTIED:  # its next snapshot may overwrite a file that it has ignored
-            yield from loss_steps.keeping_files(node, settings, keeps_snapshot=True)
-            yield loss_steps.from_elsewhere(node)
+            yield from loss_steps.keep_files_steps(node, settings, keeps_snapshot=True)
+            yield loss_steps.backup_restore_step(node)
             yield Step(
-                f"If {node.address} is no cache, give it an AOF on a volume that outlives it", phase=PREVENT
+                "Give it an AOF on a volume that outlives it",
+                Task("add-persistence", node.address),
+                phase=PREVENT,
+                condition=Condition("no-cache", f"Unless {node.address} is a cache", (node.address,)),
             )
             return
         shard = server.window.latest.shards[node.system, node.shard]
@@ -202,18 +214,28 @@ class ShardKeys:
         is_overwritten = loss.commands == ("flushall",) and bool(settings.get("save"))
         has_snapshot = loss_steps.has_snapshot(node, settings) and not is_overwritten
         if holder is not None and holder is not node:
-            yield from loss_steps.keeping_files(holder, self.settings_of(holder), keeps_snapshot=False)
-        yield from loss_steps.keeping_files(node, settings, has_snapshot)
-        if loss.kind == FLUSHED:
-            yield Step("If the flush was not intended, stop the client, and deny its user -flushall -flushdb")
-        else:
-            yield Step("If that was not intended, stop what removes the keys")
+            yield from loss_steps.keep_files_steps(holder, self.settings_of(holder), keeps_snapshot=False)
+        yield from loss_steps.keep_files_steps(node, settings, has_snapshot)
+        yield from loss_steps.stop_deletion_steps(node, loss.kind == FLUSHED)
         if holder is not None and loss.kind == FLUSHED:
-            yield loss_steps.from_aof(holder, self.settings_of(holder), node.address)
+            yield loss_steps.aof_restore_step(holder, self.settings_of(holder), node.address)
         elif has_snapshot and not loss_steps.has_aof(node):
-            yield loss_steps.from_snapshot(node, settings, loss.databases)
+            yield loss_steps.snapshot_restore_step(node, settings, loss.databases)
         else:
-            yield loss_steps.from_elsewhere(node)
+            yield loss_steps.backup_restore_step(node)
+
+
+def culprits(server: Server, loss: Loss) -> str:
+    """The clients that have just sent the commands which can cause such a loss, for `Finding.who`."""
+    used = [name for name in loss.commands or DELETIONS if server.successes(name)]
+    return server.senders(name for name in used if name in server.clients.senders)
+
+
+def new_flushes(last: NodeSample, node: NodeSample) -> tuple[str, ...]:
+    """The flush commands that have run between two answers."""
+    if not any(name.startswith("cmdstat_") for name in last.fields):  # the calls may be old
+        return ()
+    return tuple(name for name in FLUSHES if successes(node, [name]) > successes(last, [name]))
 
 
 def change_text(before: KeyCount, now: KeyCount, databases: list[int]) -> str:
@@ -221,7 +243,7 @@ def change_text(before: KeyCount, now: KeyCount, databases: list[int]) -> str:
     return f"The number of keys{where} went from {before.total(databases)} to {now.total(databases)}"
 
 
-def flush(last: NodeSample, commands: tuple[str, ...], before: KeyCount, now: KeyCount) -> SeenLoss:
+def flush_loss(last: NodeSample, commands: tuple[str, ...], before: KeyCount, now: KeyCount) -> SeenLoss:
     databases = [index for index, keys in before.keys.items() if 2 * now.keys.get(index, 0) < keys]
     why = f"{' and '.join(map(command_text, commands))} ran."
     if databases:
@@ -232,13 +254,19 @@ def flush(last: NodeSample, commands: tuple[str, ...], before: KeyCount, now: Ke
     return SeenLoss(loss, before.total(databases), now.total(databases), is_routine and is_cache(last))
 
 
-def replacement(last: NodeSample, node: NodeSample, before: KeyCount, now: KeyCount) -> SeenLoss | None:
-    """A restart or a failover. Keys may have expired since the last answer, and no counter has those."""
+def unexpired_keys(last: NodeSample, before: KeyCount, now: KeyCount) -> int:
+    """How many keys a new process should have. No counter has those that have expired since the last answer."""
     expected = before.total()
     for index in before.keys:
         parts = last.info.parts(f"db{index}")
         if 0 < (parts.number("avg_ttl") or 0) <= 4000 * (now.at - before.at):
             expected -= parts.number("expires") or 0
+    return expected
+
+
+def replacement_loss(last: NodeSample, node: NodeSample, before: KeyCount, now: KeyCount) -> SeenLoss | None:
+    """The loss that a restart or a failover has caused, if any."""
+    expected = unexpired_keys(last, before, now)
     is_reshard = node.slots != last.slots and bool(last.slots) and node.address != last.address
     has_lost = (
         (expected > 0 and not now.keys)
@@ -251,9 +279,13 @@ def replacement(last: NodeSample, node: NodeSample, before: KeyCount, now: KeyCo
         "It has restarted" if node.address == last.address else f"It has taken the place of {last.address}"
     )
     databases = list(before.keys)
-    text = CAME_BACK_EMPTY if expected > 10 * now.total() else "The primary has come back with far fewer keys"
+    text, variant = "The primary has come back with far fewer keys", "fewer"
+    if expected > 10 * now.total():
+        text, variant = CAME_BACK_EMPTY, ""
     why = f"{event}. {change_text(before, now, databases)}."
-    loss = Loss(EMPTIED, text, why, now.at, is_serious=not evicts_any_key(last), databases=databases)
+    loss = Loss(
+        EMPTIED, text, why, now.at, is_serious=not evicts_any_key(last), databases=databases, variant=variant
+    )
     return SeenLoss(loss, before.total(), now.total(databases))
 
 
@@ -261,8 +293,8 @@ def is_fall(lost: int, keys: int) -> bool:
     return any(lost >= max(least, keys * share) for least, share in FALLS)
 
 
-def fall(before: KeyCount, now: KeyCount) -> SeenLoss | None:
-    """Keys that have expired, were moved to another database, or belonged to finished jobs are not lost."""
+def sudden_loss(before: KeyCount, now: KeyCount) -> SeenLoss | None:
+    """A sudden loss, if any. Keys that have expired, changed their database or were finished jobs are not lost."""
     lost = (
         before.total()
         - now.total()
@@ -283,9 +315,8 @@ def fall(before: KeyCount, now: KeyCount) -> SeenLoss | None:
     elif deletions > 0:
         cause = f"Clients sent {number_of(deletions, 'command that deletes', 'commands that delete')} keys."
     why = f"{change_text(before, now, databases)} within {duration(max(1, now.at - before.at))}. {cause}"
-    is_serious = (
-        not is_evicted or 2 * now.total() < before.total()
-    )  # a cache's count varies with its values' sizes
+    # A cache's count varies with the sizes of its values.
+    is_serious = not is_evicted or 2 * now.total() < before.total()
     loss = Loss(
         FALLEN, "The number of keys has fallen suddenly", why, before.at, "", is_serious, (), databases
     )
@@ -293,12 +324,12 @@ def fall(before: KeyCount, now: KeyCount) -> SeenLoss | None:
 
 
 class LostData:
-    """A rule with a memory. It must see every sample."""
+    """What the rule remembers of all shards. It must see every sample."""
 
     def __init__(self) -> None:
         self.shards: dict[tuple[str, int], ShardKeys] = {}
 
-    def alerts(self, window: Window) -> Iterator[Finding]:
+    def findings(self, window: Window) -> Iterator[Finding]:
         self.shards = {name: keys for name, keys in self.shards.items() if name in window.latest.shards}
         for name, nodes in window.latest.shards.items():
             primaries = [
@@ -309,9 +340,9 @@ class LostData:
                 primary = max(primaries, key=lambda node: node.info.known_key_count() or 0)
                 if name not in self.shards:
                     self.shards[name] = ShardKeys(primary)
-                yield from self.shards[name].alerts(Server(window, primary))
+                yield from self.shards[name].findings(Server(window, primary))
 
 
 @sample_rule(rank=850)
 def lost_keys(window: Window) -> Iterator[Finding]:
-    return window.memory(LostData).alerts(window)
+    return window.memory(LostData).findings(window)

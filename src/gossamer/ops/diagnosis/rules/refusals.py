@@ -10,6 +10,7 @@ from gossamer.ops.common.commands import cli_command, file_command
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, Finding, Place
+from gossamer.ops.diagnosis.recovery.unconfirmed_primary import is_unconfirmed_primary
 from gossamer.ops.diagnosis.rules.availability import BUSY_SCRIPT, LOGIN, RUN_DOCTOR_ON_REPLICA
 from gossamer.ops.diagnosis.rules.clients import (
     DEFAULT_MAXCLIENTS,
@@ -121,7 +122,8 @@ def protected_server(node: NodeSample, _: Window) -> Finding:
 def refused_login(node: NodeSample, window: Window) -> Finding:
     shard = window.latest.shards[node.system, node.shard]
     why = f"{node.problem.rstrip('.')}. The server is running; its state is unknown."
-    if other := next((each for each in shard if each.fields), None):
+    other = next((each for each in shard if each.fields), None)
+    if other is not None and not is_unconfirmed_primary(node, window.latest):
         why += f" {other.address} accepts this login."
         step = Step(
             f"Add the users and passwords of {other.address} to those of {node.address}",

@@ -9,13 +9,14 @@ from typing import Final
 
 from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.ops.common.amounts import size_text
+from gossamer.ops.diagnosis.actions import AwaitSync, Task
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.rows import lag_of, state_of
-from gossamer.ops.sampling.samples import REPLICA, NodeSample, Sample
+from gossamer.ops.sampling.samples import REPLICA, NodeSample
 
 LAG: Final = Kind("lag", "A replica is far behind its primary, or keeps falling further behind.")
 BACKLOG: Final = Kind("backlog", "A replica needed a full sync, because its primary's backlog was too small.")
@@ -31,6 +32,8 @@ def replica_lag(window: Window) -> Iterator[Finding]:
 
 
 class LagHistory:
+    """What the rule remembers of each replica beyond the window."""
+
     def __init__(self) -> None:
         self.lags: dict[str, deque[float]] = {}
         self.unlinked_since: dict[str, float] = {}  # when a replica lost its link to the primary
@@ -38,7 +41,7 @@ class LagHistory:
         self.events: list[Finding] = []  # past events, which stay visible for REMEMBER_S
 
     def findings(self, window: Window) -> Iterator[Finding]:
-        self.window, sample = window, window.latest
+        sample = window.latest
         # A server's place in the stream as a replica says nothing once it has had another role.
         replicas = {node.address: node for node in sample.nodes if node.role == REPLICA}
         for by_address in (self.lags, self.unlinked_since, self.offsets):
@@ -46,13 +49,13 @@ class LagHistory:
                 del by_address[address]
         for node in replicas.values():
             if node.fields:
-                yield from self.lag(node, lag_of(node, sample))
-            yield from self.backlog(node, sample)
-        self.events = [alert for alert in self.events if sample.at - alert.since < REMEMBER_S]
+                yield from self.lag_findings(node, lag_of(node, sample))
+            yield from self.backlog_findings(node, window)
+        self.events = [finding for finding in self.events if sample.at - finding.since < REMEMBER_S]
         yield from self.events
 
-    def lag(self, node: NodeSample, lag_bytes: float | None) -> Iterator[Finding]:
-        """An alert if the replica is far behind, or has fallen further behind with each sample."""
+    def lag_findings(self, node: NodeSample, lag_bytes: float | None) -> Iterator[Finding]:
+        """A finding if the replica is far behind, or has fallen further behind with each sample."""
         if lag_bytes is None:
             self.lags.pop(node.address, None)
             return
@@ -65,15 +68,34 @@ class LagHistory:
                 f"{size_text(lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} samples "
                 "ago. Its network or CPU does not keep up with the writes."
             )
-            steps = (Step(f"Give {node.address} as much bandwidth and CPU as its primary"),)
-            yield Finding(WARNING, LAG, Place.of(node), "Replication lag is growing", why, steps=steps)
+            steps = (
+                Step(
+                    f"Give {node.address} as much bandwidth and CPU as its primary",
+                    Task("add-capacity", node.address),
+                ),
+            )
+            yield Finding(
+                WARNING,
+                LAG,
+                Place.of(node),
+                "Replication lag is growing",
+                why,
+                steps=steps,
+                variant="growing",
+            )
         elif state_of(node) == "ok" and min(lags) >= REPLICA_HARD_BYTES:
             why = f"It lacks {size_text(lag_bytes)}, so its reads are stale."
-            steps = (Step(f"Wait until {node.address} has caught up before you stop its primary"),)
+            steps = (
+                Step(
+                    f"Wait until {node.address} has caught up before you stop its primary",
+                    AwaitSync(node.address),
+                ),
+            )
             yield Finding(WARNING, LAG, Place.of(node), "The replica is far behind", why, steps=steps)
 
-    def backlog(self, node: NodeSample, sample: Sample) -> Iterator[Finding]:
-        """An alert if the primary's backlog is too short for what the replica missed without its link."""
+    def backlog_findings(self, node: NodeSample, window: Window) -> Iterator[Finding]:
+        """A finding if the primary's backlog is too short for what the replica missed without its link."""
+        sample = window.latest
         primary = sample.primary_of(node)
         is_linked = node.status.is_linked
         if node.address not in self.unlinked_since:
@@ -92,15 +114,18 @@ class LagHistory:
         if kept is None or missed <= kept:
             return
         setting = primary.status.backlog_directive_for(node.status)
-        alert = Finding(
-            WARNING, BACKLOG, Place.of(node), "The backlog is too small for the last disconnection",
+        finding = Finding(
+            WARNING,
+            BACKLOG,
+            Place.of(node),
+            "The backlog is too small for the last disconnection",
             f"In the {unlinked_s:.0f} s without its primary it missed {size_text(missed)}; {primary.address} "
             f"keeps {size_text(kept)}, so a full synchronisation is needed. "
             f"A {setting} above {size_text(missed)} avoids that.",
             sample.at,
-            steps=Server(self.window, primary).config_set(setting, f"{(int(2 * missed) >> 20) + 1}mb"),
-        )  # fmt: skip
+            steps=Server(window, primary).config_set(setting, f"{(int(2 * missed) >> 20) + 1}mb"),
+        )
         if is_linked:
-            self.events.append(alert)
+            self.events.append(finding)
         else:
-            yield alert
+            yield finding

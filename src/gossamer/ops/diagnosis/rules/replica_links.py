@@ -2,33 +2,28 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from gossamer.base.compat import RELEASES, series_of
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.common.client import LOGIN_REFUSED
-from gossamer.ops.common.commands import cli_command
-from gossamer.ops.common.console import printable
-from gossamer.ops.common.link_limits import BUFFER, OVERFLOWS, allows_disk, replica_limits_in
-from gossamer.ops.diagnosis.best_copy import (
-    FETCHING,
-    QUEUED,
-)
+from gossamer.ops.common.commands import Secret, cli_command
+from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.common.link_limits import OVERFLOWS
+from gossamer.ops.diagnosis.actions import Resynchronize, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import await_sync_step, relink_steps
+from gossamer.ops.diagnosis.recovery.sync_steps import cannot_save, sync_loop_remedy, unreadable_snapshot
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.server_view import SEE_THE_LOG
+from gossamer.ops.diagnosis.server_log import REPLICATION_LINK, log_name, logged_error
+from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, in_file, listed, on_each
+from gossamer.ops.diagnosis.system_view import SystemWindow, in_file, listed
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import settings_of
-from gossamer.ops.sampling.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample, version_of
-from gossamer.ops.sampling.setting_changes import all_settings
+from gossamer.ops.sampling.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample
 
 CUT_OFF: Final = Kind(
     "cut-off",
@@ -52,45 +47,90 @@ UNREACHABLE: Final = Kind(
 
 STALL_MIN_S: Final = 1.5
 ATTEMPTS_MIN: Final = 3
-TIMEOUT_S: Final = 60  # the default repl-timeout
-VALKEY_READS: Final = 11  # the last RDB version that it shares with Redis
 CONSEQUENCES: Final = ("min-replicas", "wait", "failover-stuck", "no-candidate", "lag", "backlog")
 LOGIN_ERRORS: Final = ("NOAUTH", "WRONGPASS", "NOPERM")
 DENIALS: Final = ("denied-logins", "denied-commands", "connection-churn")  # what refused logins lead to
+OVERFLOW_EFFECTS: Final = ("output-limit", "client-buffers")
 HANDSHAKE: Final = ("replconf", "psync")
+NO_LINK: Final = "The replica has no link to its primary"
+PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
+
+
+@dataclass(frozen=True)
+class FullSync:
+    """A fact: the replica receives a snapshot or waits for one, and will load it without any repair."""
 
 
 def unreachable(node: NodeSample, sample: Sample) -> Finding | None:
-    """The alert for a replica that does not answer us, although its primary hears from it."""
+    """The finding for a replica that does not answer us, although its primary hears from it."""
     primary = sample.primary_of(node)
-    if primary is None or node.problem.startswith(LOGIN_REFUSED):
+    if primary is None or node.cause == ErrorCause.LOGIN:
         return None
     if not any(
         str(each) == node.address and primary.status.hears_from(each) for each in primary.status.entries
     ):
         return None
     return Finding(
-        NOTICE, UNREACHABLE, Place.of(node), "This replica cannot be reached from here",
+        NOTICE,
+        UNREACHABLE,
+        Place.of(node),
+        "This replica cannot be reached from here",
         f"{node.problem}. {primary.address} reports it online; the rest of its state is unknown.",
-        steps=(Step("Run the tools where they can reach it, or leave it out with --allowed-peers"),),
-    )  # fmt: skip
+        steps=[
+            Step("Run the tools where they can reach it", Task("move-tools", node.address)),
+            Step(
+                "Leave it out with --allowed-peers", Task("exclude-server", node.address), is_alternative=True
+            ),
+        ],
+    )
 
 
 @system_rule(rank=760)
 def links(system: SystemWindow) -> Iterator[Finding]:
+    """At most one fault for the link of each replica, and the faults of those that only their primary shows."""
     for node in system.servers:
         if node.role != REPLICA:
-            yield from refused_strangers(system, node)
+            yield from unlisted_refused_login(system, node)
             yield from unlisted_sync_loop(system, node)
-        elif alert := sync_loop(system, node) or broken_link(system, node) or stalled(system, node):
-            suffering = system.suffering([node], "MASTERDOWN")
-            yield replace(
-                alert,
-                severity=CRITICAL if suffering and not system.has_new_role(node.shard) else alert.severity,
-                why=alert.why + suffering,
-                explains=(*alert.explains, "MASTERDOWN", "NOMASTERLINK"),
-                leads_to=(*CONSEQUENCES, *alert.leads_to) if alert.severity != NOTICE else (),
-            )
+        elif finding := sync_loop(system, node) or broken_link(system, node) or stalled_link(system, node):
+            yield finding
+
+
+def link_finding(
+    system: SystemWindow,
+    node: NodeSample,
+    severity: str,
+    kind: Kind,
+    text: str,
+    why: str,
+    steps: Sequence[Step] = (),
+    *,
+    since: float = 0.0,
+    who: str = "",
+    explains: tuple[str, ...] = (),
+    leads_to: tuple[str, ...] = (),
+    variant: str = "",
+    facts: tuple[object, ...] = (),
+) -> Finding:
+    """A finding for a replica's link, which is critical if clients get errors. It begins when the link was lost."""
+    suffering = system.suffering([node], "MASTERDOWN")
+    return Finding(
+        CRITICAL if suffering and not system.has_new_role(node.shard) else severity,
+        kind,
+        Place.of(node),
+        text,
+        why + suffering,
+        since=since or unlinked_since(node),
+        who=who,
+        explains=(*explains, "MASTERDOWN", "NOMASTERLINK"),
+        leads_to=() if severity == NOTICE else (*CONSEQUENCES, *leads_to),
+        steps=steps,
+        variant=variant,
+        facts=facts,
+    )
+
+
+# -- a link that is down ------------------------------------------------------------------------------------
 
 
 def is_loading_data(system: SystemWindow, node: NodeSample) -> bool:
@@ -117,142 +157,212 @@ def transfers_ahead(system: SystemWindow, node: NodeSample) -> list[str]:
 
 
 def broken_link(system: SystemWindow, node: NodeSample) -> Finding | None:
-    status, upstream = node.status, system.upstream_of(node)
-    if not status.is_link_down:
+    if not node.status.is_link_down:
         return None
+    return (
+        guarded_link(system, node)
+        or refused_login(system, node)
+        or pending_link(system, node)
+        or lost_link(system, node)
+    )
 
-    def alert(severity: str, kind: Kind, why: str, *steps: Step) -> Finding:
-        text = "The replica has no link to its primary"
-        return Finding(severity, kind, Place.of(node), text, why, unlinked_since(node), steps=steps)
 
-    if status.refusal and not status.is_syncing:
+def guarded_link(system: SystemWindow, node: NodeSample) -> Finding | None:
+    """A link that `safe-start-guard` prevents, on the replica or on its primary."""
+    status, upstream = node.status, system.upstream_of(node)
+    if status.is_syncing:
+        return None
+    if status.refusal:
         keys = "keys" if (count := node.info.known_key_count()) is None else number_of(count, "key")
-        return alert(
-            CRITICAL, SYNC_REFUSED,
-            f"safe-start-guard keeps its {keys}, and refuses the data of {status.primary}: "
-            f"{status.refusal}.",
-        )  # fmt: skip
-    if upstream is not None and upstream.status.guard_refuses_replicas and not status.is_syncing:
+        why = (
+            f"safe-start-guard keeps its {keys}, and refuses the data of {status.primary}: {status.refusal}."
+        )
+        return link_finding(system, node, CRITICAL, SYNC_REFUSED, NO_LINK, why)
+    if upstream is not None and upstream.status.guard_refuses_replicas:
         why = f"safe-start-guard on {upstream.address} is in the state {upstream.status.guard}."
-        return alert(WARNING, GUARDED, why)
-    # After a refused PSYNC, Redis and Valkey send SYNC, and report a synchronization that the primary knows nothing of.
-    if upstream is not None and system.entry_of(node) is None:
-        if system.lasts(node, lambda each: each.status.is_link_down):
-            if refused := refused_login(system, node, upstream):
-                return refused
+        return link_finding(system, node, WARNING, GUARDED, NO_LINK, why, variant="replica")
+    return None
+
+
+def pending_link(system: SystemWindow, node: NodeSample) -> Finding | None:
+    """A link that will come up without a repair."""
+    primary, steps = node.status.primary, [await_sync_step(node)]
     if ahead := transfers_ahead(system, node):
-        why = f"{status.primary} makes one snapshot at a time, and {listed(ahead)} has not received its own yet."
-        return replace(alert(NOTICE, CUT_OFF, why, await_sync_step(node)), text=QUEUED)
+        text = "The replica waits for the synchronization of another replica"
+        why = f"{primary} makes one snapshot at a time, and {listed(ahead)} has not received its own yet."
+        return link_finding(
+            system, node, NOTICE, CUT_OFF, text, why, steps, variant="queued", facts=(FullSync(),)
+        )
     if is_loading_data(system, node):
-        loading = alert(NOTICE, CUT_OFF, f"From {status.primary}.", await_sync_step(node))
-        return replace(loading, text=FETCHING)
-    if upstream is not None and (
-        system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
-    ):
-        return alert(NOTICE, CUT_OFF, f"It is connecting to {status.primary}.", await_sync_step(node))
+        text, why = "The replica is loading the data set", f"From {primary}."
+        return link_finding(
+            system, node, NOTICE, CUT_OFF, text, why, steps, variant="loading", facts=(FullSync(),)
+        )
+    is_new = system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
+    if is_new and system.upstream_of(node) is not None:
+        return link_finding(system, node, NOTICE, CUT_OFF, NO_LINK, f"It is connecting to {primary}.", steps)
+    return None
+
+
+def lost_link(system: SystemWindow, node: NodeSample) -> Finding:
+    """A link that is down for no reason that the counters show."""
+    status, upstream, primary = node.status, system.upstream_of(node), system.primary_of(node)
     state = f"has been unreachable for {status.unlinked_s} s" if status.unlinked_s else "is unreachable"
     why = f"{status.primary} {state}. Reads return stale data."
-    remedy = f"Repair the link of {node.address}; {SEE_THE_LOG}"
-    primary = system.primary_of(node)
+    named = system.nodes.get(str(status.primary))
+    if upstream is None and primary is not None and system.kind != "cluster" and not status.quorum.state:
+        why += f" The primary is {primary.address}."
+        return link_finding(system, node, WARNING, CUT_OFF, NO_LINK, why, relink_steps(node, primary))
+    if primary is None and named is not None and (named.role, named.state) == (PRIMARY, DEAD):
+        return link_finding(system, node, WARNING, CUT_OFF, NO_LINK, why)  # the planner has the steps
     if upstream is not None:
         why += f" {upstream.address} answers from here."
-        remedy += ". Check the firewall, its tls-replication, and the primary's bind and protected-mode"
-    elif primary is not None and system.kind != "cluster" and not status.quorum.state:
-        return alert(
-            WARNING, CUT_OFF, f"{why} The primary is {primary.address}.", *relink_steps(node, primary)
-        )
-    elif primary is None and (named := system.nodes.get(str(status.primary))):
-        if named.role == PRIMARY and named.state == DEAD:  # `recovery.py` has the steps
-            return alert(WARNING, CUT_OFF, why)
-    return alert(WARNING, CUT_OFF, why, Step(remedy))
+    server = Server(system.window, node)
+    if error := logged_error(server, REPLICATION_LINK):
+        return link_finding(system, node, WARNING, CUT_OFF, NO_LINK, f"{why} {error.sentence}", [error.step])
+    if upstream is not None:
+        why += " The usual causes are a firewall, tls-replication, and the primary's bind and protected-mode."
+    text = f"Repair the link of {node.address}; {log_name(server)} says why it fails"
+    return link_finding(
+        system, node, WARNING, CUT_OFF, NO_LINK, why, [Step(text, Task("repair-link", node.address))]
+    )
 
 
-def refused_login(system: SystemWindow, node: NodeSample, upstream: NodeSample) -> Finding | None:
-    """A replica repeats its handshake every second, so the primary's counters show why it fails."""
-    refused = [name for name in HANDSHAKE if system.calls(upstream, name, part="rejected_calls")]
-    wrong = system.calls(upstream, "auth", part="failed_calls")
-    is_answered = bool(system.errors(upstream, *LOGIN_ERRORS))
-    is_needless = wrong and system.calls(upstream, "replconf") and system.errors(upstream, "ERR")
-    if not ((is_answered and (refused or wrong)) or is_needless):
+# -- logins -------------------------------------------------------------------------------------------------
+
+
+def refused_login(system: SystemWindow, node: NodeSample) -> Finding | None:
+    """A replica that cannot log in. It repeats its handshake every second, so the primary's counters show why."""
+    upstream = system.upstream_of(node)
+    # After a refused PSYNC, Redis and Valkey send SYNC, and report a synchronization that the primary knows nothing of.
+    if upstream is None or system.entry_of(node) is not None:
         return None
+    if not system.lasts(node, lambda each: each.status.is_link_down):
+        return None
+    if (fault := login_fault(system, node, upstream)) is None:
+        return None
+    why, steps = fault
+    return link_finding(
+        system,
+        node,
+        WARNING,
+        MASTERAUTH,
+        "The replica cannot log in to its primary",
+        f"{why} Reads return stale data.",
+        steps,
+        who=settings_of(node).get("masteruser") or "",
+        explains=LOGIN_ERRORS if system.errors(upstream, *LOGIN_ERRORS) else ("ERR",),
+        leads_to=DENIALS,
+    )
+
+
+def login_fault(
+    system: SystemWindow, node: NodeSample, upstream: NodeSample
+) -> tuple[str, list[Step]] | None:
+    """A sentence that says why the primary refuses a replica's handshake, and the repair; None if it does not."""
+    refused = [name for name in HANDSHAKE if system.calls(upstream, name, part="rejected_calls")]
+    is_wrong = system.calls(upstream, "auth", part="failed_calls") > 0
     user = settings_of(node).get("masteruser")
     login = f"masterauth for the masteruser {user}" if user else "masterauth"
-    setting = ("CONFIG", "SET", "masterauth")
-    step = Step(
-        f"Give {node.address} the primary's password", cli_command(node.address, *setting, "PASSWORD")
-    )
-    changed = node
-    if not is_answered:
+    if not system.errors(upstream, *LOGIN_ERRORS):
+        if not (is_wrong and system.calls(upstream, "replconf") and system.errors(upstream, "ERR")):
+            return None
         why = f"It sends its {login}, but {upstream.address} has no password."
-        step = Step(f"Remove the masterauth of {node.address}", cli_command(node.address, *setting, ""))
-    elif wrong:
-        why = f"{upstream.address} refuses logins, so its {login} is probably wrong."
-    elif system.errors(upstream, "NOPERM") and refused:
-        if user == "":
-            user = "default"
-        why = f"{upstream.address} denies {' and '.join(map(str.upper, refused))} to its user {user or '(masteruser)'}."
-        rights = cli_command(
-            upstream.address, "ACL", "SETUSER", user or "USER", "+psync", "+replconf", "+ping"
+        return why, masterauth_steps(node, f"Remove the masterauth of {node.address}", "")
+    give_password = masterauth_steps(node, f"Give {node.address} the primary's password", PRIMARY_PASSWORD)
+    if is_wrong:
+        return f"{upstream.address} refuses logins, so its {login} is probably wrong.", give_password
+    if not refused:
+        return None
+    if not system.errors(upstream, "NOPERM"):
+        return (
+            f"{upstream.address} requires a password, and it sends none: masterauth is not set.",
+            give_password,
         )
-        step, changed = Step("Allow the commands of a replica", rights), upstream
-    else:
-        why = f"{upstream.address} requires a password, and it sends none: masterauth is not set."
-    return Finding(
-        WARNING, MASTERAUTH, Place.of(node), "The replica cannot log in to its primary",
-        f"{why} Reads return stale data.", unlinked_since(node), user or "",
-        explains=LOGIN_ERRORS if is_answered else ("ERR",), leads_to=DENIALS, steps=(step, *in_file(changed)),
-    )  # fmt: skip
+    return missing_rights(upstream, "default" if user == "" else user, refused)
 
 
-def refused_strangers(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
-    """A replica that cannot log in is not listed by its primary, so we may not know it."""
+def masterauth_steps(node: NodeSample, text: str, value: str | Secret) -> list[Step]:
+    return [Step(text, cli_command(node.address, "CONFIG", "SET", "masterauth", value)), *in_file(node)]
+
+
+def missing_rights(primary: NodeSample, user: str | None, refused: Sequence[str]) -> tuple[str, list[Step]]:
+    """The cause and the repair if a replica's user lacks rights. `user` is None if we may not read `masteruser`."""
+    why = f"{primary.address} denies {' and '.join(map(str.upper, refused))} to its user {user or '(masteruser)'}."
+    rights = cli_command(primary.address, "ACL", "SETUSER", user or "USER", "+psync", "+replconf", "+ping")
+    return why, [Step("Allow the commands of a replica", rights), *in_file(primary)]
+
+
+def unlisted_refused_login(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
+    """A replica that cannot log in, and that we do not know, because its primary does not list it."""
     if not system.errors(primary, *LOGIN_ERRORS) or not system.calls(
         primary, *HANDSHAKE, part="rejected_calls"
     ):
         return
     answers = (each for node in system.shards[primary.shard] for each in system.window.answers_of(node))
-    if not any(each.status.is_link_down for each in answers):
-        yield Finding(
-            WARNING, MASTERAUTH, Place.of(primary), "A replica cannot log in to this primary",
-            "The primary keeps refusing a replica's handshake: its masterauth or masteruser is wrong or missing, "
-            "or that user lacks the rights +psync and +replconf.",
-            who=listed(each.client for each in denials(primary)[:1]),
-            steps=(
-                Step("Find the replica's host", cli_command(primary.address, "ACL", "LOG"), phase=SAVE),
-                Step(
-                    "Run the doctor on that replica before you repair its login, because it then drops its own data",
-                    phase=SAVE,
-                ),
-            ),
-            explains=LOGIN_ERRORS, leads_to=(*CONSEQUENCES, *DENIALS),
-        )  # fmt: skip
+    if any(each.status.is_link_down for each in answers):
+        return
+    examine = "Run the doctor on that replica before you repair its login, because it then drops its own data"
+    yield Finding(
+        WARNING,
+        MASTERAUTH,
+        Place.of(primary),
+        "A replica cannot log in to this primary",
+        "The primary keeps refusing a replica's handshake: its masterauth or masteruser is wrong or missing, "
+        "or that user lacks the rights +psync and +replconf.",
+        who=listed(each.client for each in denials(primary)[:1]),
+        steps=[
+            Step("Find the replica's host", cli_command(primary.address, "ACL", "LOG"), phase=SAVE),
+            Step(examine, RunDoctor(), phase=SAVE),
+        ],
+        explains=LOGIN_ERRORS,
+        leads_to=(*CONSEQUENCES, *DENIALS),
+        variant="primary",
+    )
+
+
+# -- a full synchronization that keeps failing --------------------------------------------------------------
 
 
 def sync_loop(system: SystemWindow, node: NodeSample) -> Finding | None:
     """A replica whose full synchronization begins again and again."""
+    upstream = system.upstream_of(node)
+    if upstream is None or not is_in_sync_loop(system, node):
+        return None
+    why, steps = sync_loop_cause(system, node, upstream)
+    text = "The replica's full synchronization keeps failing"
+    return link_finding(system, node, WARNING, SYNC_LOOP, text, why, steps, leads_to=OVERFLOW_EFFECTS)
+
+
+def is_in_sync_loop(system: SystemWindow, node: NodeSample) -> bool:
     answers, upstream = system.window.answers_of(node), system.upstream_of(node)
     if upstream is None or node.status.refusal or not any(each.status.is_link_down for each in answers):
-        return None
-    total, overflows = upstream.number("sync_full") or 0, upstream.number(OVERFLOWS) or 0
-    shard = [each for each in system.shards[node.shard] if each.role == REPLICA]
+        return False
+    replicas = sum(each.role == REPLICA for each in system.shards[node.shard])
     begun = system.window.growth(upstream, "sync_full") or 0
-    cannot_save = upstream.info.get("rdb_last_bgsave_status") == "err"
+    if begun > max(replicas, upstream.status.connected_replicas):
+        return True
+    is_trying = bool(begun) or is_loading_data(system, node)
+    is_still_down = system.lasts(node, lambda each: each.status.is_link_down)
+    return is_trying and is_still_down and has_failed_repeatedly(node, upstream, replicas)
+
+
+def has_failed_repeatedly(node: NodeSample, upstream: NodeSample, replicas: int) -> bool:
+    """Whether the counters since the servers' start show several failed synchronizations of a replica."""
+    total, overflows = upstream.number("sync_full") or 0, upstream.number(OVERFLOWS) or 0
     attempts = node.number("master_current_sync_attempts")
+    if total < replicas + ATTEMPTS_MIN - 1 or (attempts is not None and attempts < ATTEMPTS_MIN):
+        return False
     # The attempts include those that did not connect, so they alone may be from an outage that is over.
-    has_failed = overflows >= ATTEMPTS_MIN - 1 or cannot_save or (attempts is not None and total >= attempts)
-    is_repeated = total >= len(shard) + ATTEMPTS_MIN - 1 and (attempts is None or attempts >= ATTEMPTS_MIN)
-    has_history = (has_failed or bool(unreadable_snapshot(node, upstream))) and is_repeated
-    is_seen = begun > max(len(shard), upstream.status.connected_replicas)
-    is_trying = begun or is_loading_data(system, node)
-    if not is_seen and not (
-        has_history and is_trying and system.lasts(node, lambda each: each.status.is_link_down)
-    ):
-        return None
-    return loop_alert(node, upstream)
+    have_all_connected = attempts is not None and total >= attempts
+    has_cause = (
+        overflows >= ATTEMPTS_MIN - 1 or cannot_save(upstream) or bool(unreadable_snapshot(node, upstream))
+    )
+    return has_cause or have_all_connected
 
 
 def unlisted_sync_loop(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
-    """Between two attempts, a primary does not list the replica, so we may not know it."""
+    """A loop of a replica that we do not know, because its primary does not list it between two attempts."""
     if not all(
         system.window.growth(primary, name) and (primary.number(name) or 0) >= ATTEMPTS_MIN
         for name in ("sync_full", OVERFLOWS)
@@ -263,167 +373,121 @@ def unlisted_sync_loop(system: SystemWindow, primary: NodeSample) -> Iterator[Fi
     online = [
         sum(entry.get("state") == "online" for entry in each.status.entries.values()) for each in answers
     ]
-    if online[-1] == min(online) and not any(sync_loop(system, each) for each in replicas):
-        yield replace(loop_alert(primary, primary), text="A replica's full synchronization keeps failing")
-
-
-def unreadable_snapshot(node: NodeSample, upstream: NodeSample) -> str:
-    """Why a replica cannot load the RDB version of Redis; else empty. Valkey and Gossamer adapt to their replicas."""
-
-    def known_version(server: NodeSample) -> int:
-        found = re.match(r"Redis (\d+\.\d+)", version_of(server))
-        releases = [
-            (series_of(text.decode()), rdb) for name, text, rdb in RELEASES if name.startswith("redis")
-        ]
-        return (
-            max((rdb for series, rdb in releases if series <= series_of(found[1])), default=9) if found else 0
+    if online[-1] == min(online) and not any(is_in_sync_loop(system, each) for each in replicas):
+        why, steps = sync_loop_cause(system, primary, primary)
+        text = "A replica's full synchronization keeps failing"
+        yield Finding(
+            WARNING,
+            SYNC_LOOP,
+            Place.of(primary),
+            text,
+            why,
+            steps=steps,
+            leads_to=OVERFLOW_EFFECTS,
+            variant="primary",
         )
 
-    reads = VALKEY_READS if version_of(node).startswith("Valkey") else known_version(node)
-    if not 0 < reads < known_version(upstream) or all_settings(node).get("rdb-version-check") == "relaxed":
-        return ""
-    return f"The replica runs {version_of(node)}, which cannot load the newer RDB version of {version_of(upstream)}."
+
+def sync_loop_cause(system: SystemWindow, node: NodeSample, upstream: NodeSample) -> tuple[str, list[Step]]:
+    """The evidence for a loop, with its cause, and the repair."""
+    cause, steps = sync_loop_remedy(Server(system.window, node), upstream)
+    total = number_of(upstream.number("sync_full") or 0, "full synchronization")
+    return f"{upstream.address} has begun {total}. {cause}".rstrip(), steps
 
 
-def loop_alert(node: NodeSample, upstream: NodeSample) -> Finding:
-    total, overflows = upstream.number("sync_full") or 0, upstream.number(OVERFLOWS) or 0
-    cannot_save = upstream.info.get("rdb_last_bgsave_status") == "err"
-    settings = settings_of(upstream)
-    timeouts = {each.address: settings_of(each).number("repl-timeout") for each in (upstream, node)}
-    short = [address for address, seconds in timeouts.items() if seconds is not None and seconds < TIMEOUT_S]
-    if cause := unreadable_snapshot(node, upstream):
-        steps = [
-            Step(
-                f"Replace {node.address} with {version_of(upstream)}; to migrate, use gossamer restore --follow"
-            )
-        ]
-    elif cannot_save and settings.get("repl-diskless-sync") != "yes":
-        cause = "The primary cannot save the snapshot to its disk."
-        diskless = cli_command(upstream.address, "CONFIG", "SET", "repl-diskless-sync", "yes")
-        steps = [Step("Send the snapshot without the disk", diskless)]
-    elif overflows and keeps_backlog_on_disk(upstream):
-        cause, steps = disk_backlog_remedy(upstream)
-    elif overflows or (OVERFLOWS not in upstream.fields and not short):
-        limit = max(replica_limits(upstream)[:2], default=0)
-        wanted_mb = max(512, (4 * limit) >> 20)
-        cause = (
-            (
-                f"The primary has closed {number_of(overflows, 'connection at its', 'connections at their')}"
-                if overflows
-                else "The usual cause is the"
-            )
-            + " client-output-buffer-limit"
-            + (f", which is {size_text(limit)} for replicas." if limit else ".")
-        )
-        raised = cli_command(
-            upstream.address, "CONFIG", "SET", "client-output-buffer-limit", f"replica {wanted_mb}mb 0 0"
-        )
-        steps = [
-            Step(
-                f"If the primary has {size_text(wanted_mb << 20)} of memory to spare, raise the limit", raised
-            )
-        ]
-    elif short:
-        cause = f"repl-timeout is only {timeouts[short[0]]} s on {short[0]}."
-        steps = [*on_each(short, "Raise the timeout", "CONFIG", "SET", "repl-timeout", 300)]
-    else:
-        steps = [Step(f"Let {node.address} store and load the snapshot; {SEE_THE_LOG}")]
-    return Finding(
-        WARNING, SYNC_LOOP, Place.of(node), "The replica's full synchronization keeps failing",
-        f"{upstream.address} has begun {number_of(total, 'full synchronization')}. {cause}".rstrip(),
-        unlinked_since(node),
-        steps=tuple(steps), leads_to=("output-limit", "client-buffers"),
-    )  # fmt: skip
+# -- a link that is up --------------------------------------------------------------------------------------
 
 
-def replica_limits(primary: NodeSample) -> tuple[int, ...]:
-    return replica_limits_in(settings_of(primary).get(BUFFER))
-
-
-def keeps_backlog_on_disk(primary: NodeSample) -> bool:
-    """If so, a larger output buffer would take the place of the disk."""
-    return allows_disk(replica_limits(primary)) and bool(primary.number("repl_backlog_disk_limit"))
-
-
-def disk_backlog_remedy(primary: NodeSample) -> tuple[str, list[Step]]:
-    if error := primary.info.get("repl_backlog_disk_error"):
-        step = Step(f"Give {primary.address} a working disk with free space for twice its data and 2 GB")
-        return f"The primary could not keep the replica's writes on disk: {printable(error)}.", [step]
-    limit = int(primary.number("repl_backlog_disk_limit") or 0)
-    wanted_mb = max(1024, (4 * limit) >> 20)
-    raised = cli_command(primary.address, "CONFIG", "SET", "repl-backlog-disk-size", f"{wanted_mb}mb")
-    step = Step(
-        f"If the primary has {size_text(wanted_mb << 20)} of disk space to spare, raise the limit", raised
-    )
-    return f"The primary keeps at most {size_text(limit)} of writes on disk (repl-backlog-disk-size).", [step]
-
-
-def stalled(system: SystemWindow, node: NodeSample) -> Finding | None:
-    """A replica that calls its link up, but has not applied what its primary had sent some time ago."""
-    upstream, offset = system.upstream_of(node), node.status.known_offset
-    if upstream is None or offset is None or node.status.replication_id != upstream.status.replication_id:
-        return None
-    unchanged = [
-        each.at
-        for each in system.window.answers_of(node)
-        if each.status.is_linked and each.status.known_offset == offset
-    ]
-    ahead = [
-        each.at for each in system.window.answers_of(upstream) if (each.status.known_offset or 0) > offset
-    ]
+def stalled_since(system: SystemWindow, node: NodeSample, upstream: NodeSample) -> float | None:
+    """Since when a linked replica has stayed at an offset that its primary has passed; None if it has not."""
+    offset = node.status.known_offset
     if (
         not node.status.is_linked
-        or not ahead
-        or node.at - (since := max(unchanged[0], ahead[0])) < STALL_MIN_S
+        or offset is None
+        or node.status.replication_id != upstream.status.replication_id
     ):
         return None
+    ours, theirs = system.window.answers_of(node), system.window.answers_of(upstream)
+    unchanged = [each.at for each in ours if each.status.is_linked and each.status.known_offset == offset]
+    ahead = [each.at for each in theirs if (each.status.known_offset or 0) > offset]
+    return max(unchanged[0], ahead[0]) if ahead else None
+
+
+def stalled_link(system: SystemWindow, node: NodeSample) -> Finding | None:
+    """A replica that calls its link up, but has not applied what its primary had sent some time ago."""
+    if (upstream := system.upstream_of(node)) is None:
+        return None
+    since = stalled_since(system, node, upstream)
+    if since is None or node.at - since < STALL_MIN_S:
+        return None
+    offset = node.status.known_offset or 0
     why = f"It lacks {size_text((upstream.status.known_offset or 0) - offset)}, and reads return stale data."
     is_paused = node.info.get("paused_actions") not in (None, "none")
     if is_paused or (node.number("slave_read_repl_offset") or 0) > offset:
         why += " It receives the writes but does not apply them, as during CLIENT PAUSE."
-        step = Step("End the pause", cli_command(node.address, "CLIENT", "UNPAUSE"))
+        steps = [Step("End the pause", cli_command(node.address, "CLIENT", "UNPAUSE"))]
     else:
         silent_s = node.number("master_last_io_seconds_ago") or 0
         since = min(since, node.at - silent_s)
         why += f" Nothing has arrived from {upstream.address} for {silent_s:.0f} s."
-        reconnection = cli_command(node.address, "CLIENT", "KILL", "TYPE", "master")
-        step = Step(f"Repair the network to {node.address}, and have it reconnect", reconnection)
+        steps = [
+            Step(f"Repair the network to {node.address}", Task("repair-network", node.address)),
+            Step("Have it reconnect", cli_command(node.address, "CLIENT", "KILL", "TYPE", "master")),
+        ]
     if part_of(upstream.fields.get("cmdstat_wait", ""), "calls"):
         why += " WAIT does not count it."
-    return Finding(
-        WARNING, STALLED, Place.of(node), "The replica applies no writes", why, since, steps=(step,)
+    return link_finding(
+        system, node, WARNING, STALLED, "The replica applies no writes", why, steps, since=since
     )
 
 
 @system_rule(rank=750)
-def diverged(system: SystemWindow) -> Iterator[Finding]:
-    """Alerts for a replica that could not apply what its primary sent."""
-    text = "The replica could not apply a write"
+def unapplied_data(system: SystemWindow) -> Iterator[Finding]:
+    """The replicas that could not apply a write or a snapshot of their primary."""
     for node in system.servers:
-        if node.role != REPLICA:
-            continue
-        step = Step(
-            f"Remove the cause that the log of {node.address} names, and force a full resynchronization",
-            loses="what only the replica has",
+        if node.role == REPLICA:
+            yield from filter(None, (divergence(node), failed_sync(node)))
+
+
+def divergence(node: NodeSample) -> Finding | None:
+    count = node.number("unexpected_error_replies")
+    if reason := node.status.divergence:
+        severity, why = (
+            CRITICAL,
+            f"{reason}. Its data differs from the primary's, so it will not be promoted.",
         )
-        if reason := node.status.divergence:
-            why = f"{reason}. Its data differs from the primary's, so it will not be promoted."
-            yield Finding(CRITICAL, DIVERGED, Place.of(node), text, why, steps=(step,))
-        elif count := node.number("unexpected_error_replies"):
-            has_healed = "gossamer_version" in node.fields  # Redis and Valkey continue without the write
-            state = (
-                "It has resynchronized since"
-                if has_healed
-                else "Unless it has resynchronized since, its data differs"
-            )
-            why = f"unexpected_error_replies is {count:.0f}. {state}."
-            yield Finding(
-                NOTICE if has_healed else WARNING, DIVERGED, Place.of(node), text, why, steps=(step,)
-            )
-        if error := node.status.sync_error:
-            yield Finding(
-                CRITICAL, SYNC_FAILED, Place.of(node), "The replica cannot load its primary's snapshot", error,
-                unlinked_since(node),
-                steps=(Step(f"Upgrade {node.address}, or remove what it cannot load from the primary"),),
-                leads_to=("sync-loop", "cut-off"),
-            )  # fmt: skip
+    elif not count:
+        return None
+    elif "gossamer_version" in node.fields:
+        severity, why = NOTICE, f"unexpected_error_replies is {count:.0f}. It has resynchronized since."
+    else:  # Redis and Valkey continue without the write
+        severity = WARNING
+        why = (
+            f"unexpected_error_replies is {count:.0f}. Unless it has resynchronized since, its data differs."
+        )
+    steps = [
+        Step(
+            f"Remove the cause that the log of {node.address} names", Task("fix-logged-error", node.address)
+        ),
+        Step(
+            "Force a full resynchronization", Resynchronize(node.address), loses="what only the replica has"
+        ),
+    ]
+    return Finding(
+        severity, DIVERGED, Place.of(node), "The replica could not apply a write", why, steps=steps
+    )
+
+
+def failed_sync(node: NodeSample) -> Finding | None:
+    if not (error := node.status.sync_error):
+        return None
+    return Finding(
+        CRITICAL,
+        SYNC_FAILED,
+        Place.of(node),
+        "The replica cannot load its primary's snapshot",
+        f"{error.rstrip('.')}. It needs a release that can load this, or the primary must do without that data.",
+        since=unlinked_since(node),
+        steps=[Step(f"Upgrade {node.address}", Task("upgrade-replica", node.address))],
+        leads_to=("sync-loop", "cut-off"),
+    )

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import Step
@@ -24,31 +25,47 @@ def has_subscribers(node: NodeSample) -> bool:
     return bool(node.number("pubsub_channels") or node.number("pubsub_patterns"))
 
 
-@system_rule(rank=810)
-def unheard(system: SystemWindow) -> Iterator[Finding]:
-    """A cluster passes messages on. Sentinels publish on replicas, but they also subscribe there."""
-    if system.kind != "replication":
-        return
+def has_only_subscribers_elsewhere(system: SystemWindow, replica: NodeSample, primary: NodeSample) -> bool:
+    """Whether a replica was linked throughout the window, and the messages on it reach no subscriber."""
+    if replica.status.quorum.state or replica.status.connected_replicas or not has_subscribers(primary):
+        return False
+    return all(
+        each.status.is_linked and not has_subscribers(each) for each in system.window.answers_of(replica)
+    )
+
+
+def own_messages(system: SystemWindow, replica: NodeSample, primary: NodeSample) -> int:
+    """How many messages clients have published on a replica within the window, at least."""
+    # The replica also counts the primary's messages, including those that were on their way.
+    sent_before, received_before = (
+        system.window.answers_of(each)[0].status.known_offset or 0 for each in (primary, replica)
+    )
+    sent, received = (each.status.known_offset or 0 for each in (primary, replica))
+    pending_bytes = max(0, sent_before - received_before) + max(0, received - sent)
+    replicated = system.calls(primary, "publish") + pending_bytes // MESSAGE_MIN_BYTES
+    return system.calls(replica, "publish") - replicated
+
+
+@system_rule(rank=810, topology="replication")
+def unheard_messages(system: SystemWindow) -> Iterator[Finding]:
+    """Messages that reach nobody. A cluster passes them on, and Sentinels subscribe where they publish."""
     for node in system.servers:
-        primary, answers = system.primary_of(node), system.window.answers_of(node)
-        if node.role != REPLICA or node.status.quorum.state or node.status.connected_replicas:
+        primary = system.primary_of(node)
+        if (
+            node.role != REPLICA
+            or primary is None
+            or not has_only_subscribers_elsewhere(system, node, primary)
+        ):
             continue
-        if primary is None or not has_subscribers(primary) or any(map(has_subscribers, answers)):
-            continue
-        if not all(each.status.is_linked for each in answers):
-            continue
-        # The replica also counts the primary's messages, including those that were on their way.
-        before = system.window.answers_of(primary)[0].status.known_offset or 0
-        after = primary.status.known_offset or 0
-        pending_bytes = max(0, before - (answers[0].status.known_offset or 0))
-        pending_bytes += max(0, (node.status.known_offset or 0) - after)
-        replicated = system.calls(primary, "publish") + pending_bytes // MESSAGE_MIN_BYTES
-        if (own := system.calls(node, "publish") - replicated) >= REPEATED:
+        if (count := own_messages(system, node, primary)) >= REPEATED:
+            text = f"Point the publishers at {primary.address}, the primary, and have them reconnect"
             yield Finding(
-                NOTICE if system.has_new_role(node.shard) else WARNING, REPLICA_PUBLISH, Place.of(node),
+                NOTICE if system.has_new_role(node.shard) else WARNING,
+                REPLICA_PUBLISH,
+                Place.of(node),
                 "Clients publish on a replica, where nobody subscribes",
-                f"At least {number_of(own, 'message has', 'messages have')} reached nobody: "
+                f"At least {number_of(count, 'message has', 'messages have')} reached nobody: "
                 f"the subscribers are on {primary.address}.",
                 who=system.senders(node, ["publish"]),
-                steps=(Step(f"Point the publishers at {primary.address}, the primary, and have them reconnect"),),
-            )  # fmt: skip
+                steps=[Step(text, Task("point-clients", primary.address))],
+            )

@@ -8,6 +8,7 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.replication import HEARD_WITHIN_S
+from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import (
     is_member,
     lacks_most_keys,
@@ -17,8 +18,9 @@ from gossamer.ops.diagnosis.best_copy import (
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import (
-    bring_back_step,
+    bring_back_steps,
     demotion_steps,
+    point_clients_step,
     relink_steps,
     restore_step,
     save_steps,
@@ -29,10 +31,10 @@ from gossamer.ops.diagnosis.rules.replica_links import (
     STALL_MIN_S,
 )
 from gossamer.ops.diagnosis.server_view import of_application
-from gossamer.ops.diagnosis.steps import PREVENT, SAVE, Step
+from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.diagnosis.window import WINDOW_S, Window
-from gossamer.ops.sampling.client_list import clients_of
+from gossamer.ops.sampling.client_list import Client, clients_of
 from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 
@@ -54,6 +56,11 @@ LONG_WAIT_S: Final = 3
 USUAL_START_S: Final = 10  # longer than the default safe-start-delay
 CHANGES: Final = "rdb_changes_since_last_save"
 CHANGE_MIN_BYTES: Final = 7  # in the replication stream: one more argument of one byte
+GUARD_TITLES: Final = {
+    "outdated": "The primary has less data than a replica, and refuses writes",
+    "conflict": "A replica may have data that the primary lacks, and is not synchronized",
+    "waiting": "The primary accepts no writes until its replicas have reported",
+}
 
 
 def takes_writes(node: NodeSample) -> bool:
@@ -67,45 +74,58 @@ def takes_writes(node: NodeSample) -> bool:
     )
 
 
+def writable_servers(shard: Sequence[NodeSample]) -> list[NodeSample]:
+    """The servers of a shard that take writes, except an empty one that is being added to a group."""
+    found = list(filter(takes_writes, shard))
+    if any(node.status.quorum.is_self_electing for node in found):
+        return [node for node in found if node.status.quorum.is_self_electing or may_have_keys(node)]
+    return found
+
+
 @system_rule(rank=720)
 def two_primaries(system: SystemWindow) -> Iterator[Finding]:
-    named = [view.primary.address for view in system.sentinel_views]
     for number, shard in system.shards.items():
-        found = list(filter(takes_writes, shard))
-        if any(
-            node.status.quorum.is_self_electing for node in found
-        ):  # an empty server is being added to the group
-            found = [node for node in found if node.status.quorum.is_self_electing or may_have_keys(node)]
+        found, place = writable_servers(shard), Place(system.name, shard=number)
         if len(found) < 2 or system.kind == "single":
             continue
-        where = Place(system.name, shard=number)
-        addresses = " and ".join(node.address for node in found)
-        if alert := abandoned(system, found, where):
-            yield alert
-            continue
-        if system.is_switching(number) and (system.kind != "replication" or system.has_new_role(number)):
-            why, steps = f"Until it ends, both {addresses} are primaries.", [Step("Wait half a minute")]
-            if system.kind == "sentinel":
-                why += " What clients still write to the former one is lost."
-                steps.append(
-                    Step("Next time use gossamer failover, which pauses the writes first", phase=PREVENT)
-                )
-            yield Finding(NOTICE, TWO_PRIMARIES, where, "A failover is running", why, steps=tuple(steps))
-            continue
-        complete = [node for node in found if not any(lacks_most_keys(node, other) for other in found)]
-        kept = max(
-            found,
-            key=lambda node: (named.count(node.address), node in complete, node.status.connected_replicas),
-        )
-        yield Finding(
-            CRITICAL, TWO_PRIMARIES, where, "Several servers claim to be the primary",
-            f"{addresses} take writes that the other does not have. "
-            "What is written to the one that becomes a replica again is lost.",
-            steps=demotion_steps([node for node in found if node is not kept], kept),
-        )  # fmt: skip
+        if finding := abandoned_primary(system, found, place):
+            yield finding
+        elif system.is_switching(number) and (system.kind != "replication" or system.has_new_role(number)):
+            yield running_failover(system, found, place)
+        else:
+            yield rival_primaries(system, found, place)
 
 
-def abandoned(system: SystemWindow, primaries: Sequence[NodeSample], where: Place) -> Finding | None:
+def running_failover(system: SystemWindow, primaries: Sequence[NodeSample], place: Place) -> Finding:
+    why = f"Until it ends, both {' and '.join(node.address for node in primaries)} are primaries."
+    if system.kind == "sentinel":
+        why += " What clients still write to the former one is lost. `gossamer failover` pauses the writes first."
+    steps = [Step("Wait half a minute", Task("wait"))]
+    return Finding(
+        NOTICE, TWO_PRIMARIES, place, "A failover is running", why, steps=steps, variant="failover"
+    )
+
+
+def rival_primaries(system: SystemWindow, primaries: Sequence[NodeSample], place: Place) -> Finding:
+    """Several primaries. The one that most Sentinels name stays, or else one that has the keys and the replicas."""
+    named = [view.primary.address for view in system.sentinel_views]
+    complete = [node for node in primaries if not any(lacks_most_keys(node, other) for other in primaries)]
+    kept = max(
+        primaries,
+        key=lambda node: (named.count(node.address), node in complete, node.status.connected_replicas),
+    )
+    return Finding(
+        CRITICAL,
+        TWO_PRIMARIES,
+        place,
+        "Several servers claim to be the primary",
+        f"{' and '.join(node.address for node in primaries)} take writes that the other does not have. "
+        "What is written to the one that becomes a replica again is lost.",
+        steps=demotion_steps([node for node in primaries if node is not kept], kept),
+    )
+
+
+def abandoned_primary(system: SystemWindow, primaries: Sequence[NodeSample], place: Place) -> Finding | None:
     """A primary that clients still write to, and that the Sentinels have replaced but cannot demote."""
     watched = [each for view in system.sentinel_views for each in (view.primary, *view.replicas)]
     reached = {each.address for each in watched if not each.is_down}
@@ -114,14 +134,19 @@ def abandoned(system: SystemWindow, primaries: Sequence[NodeSample], where: Plac
     for node in primaries:
         if kept and node.address in silent_s and (changes := system.window.growth(node, CHANGES)):
             return Finding(
-                CRITICAL, TWO_PRIMARIES, where, "Clients write to a primary that was replaced",
+                CRITICAL,
+                TWO_PRIMARIES,
+                place,
+                "Clients write to a primary that was replaced",
                 f"The Sentinels do not reach {node.address}, and have promoted {kept.address}. The former has just "
                 f"made {number_of(changes, 'change')}. Once they reach it again, it loses all since it was cut off. "
                 "min-replicas-to-write 1 limits such a loss.",
-                system.now - silent_s[node.address],
+                since=system.now - silent_s[node.address],
                 who=system.senders(node, of_application(system.window.counted(node, "cmdstat_", "calls"))),
-                steps=demotion_steps([node], kept), is_lower_bound=True,
-            )  # fmt: skip
+                steps=demotion_steps([node], kept),
+                is_lower_bound=True,
+                variant="replaced",
+            )
     return None
 
 
@@ -134,10 +159,14 @@ def split_histories(window: Window) -> Iterator[Finding]:
         former = by_history.get(node.status.promoted_from or "")
         if former is not None and former.system != node.system:
             yield Finding(
-                WARNING, TWO_PRIMARIES, Place.of(node), "A promoted replica and its former primary both take writes",
+                WARNING,
+                TWO_PRIMARIES,
+                Place.of(node),
+                "A promoted replica and its former primary both take writes",
                 f"{node.address} was a replica of {former.address}. Each now has writes that the other lacks.",
                 steps=demotion_steps([former], node),
-            )  # fmt: skip
+                variant="split",
+            )
 
 
 @sample_rule(rank=840)
@@ -147,24 +176,38 @@ def returned_primaries(window: Window) -> Iterator[Finding]:
     nodes = [each for each in window.latest.nodes if each.system in plain and each.status.promoted_from]
     promoted = {node.status.promoted_from: node for node in filter(takes_writes, nodes) if was_replica(node)}
     for node in filter(takes_writes, nodes):
-        kept, uptime_s = promoted.get(node.status.promoted_from), node.number("uptime_in_seconds")
-        if kept is None or kept.system == node.system or was_replica(node) or is_member(node):
-            continue
-        if uptime_s is not None and uptime_s < RETURNED_S:
-            steps = (
-                Step(f"If {node.address} is meant to be a separate copy, skip these steps", phase=SAVE),
-                Step(f"Point the clients at {kept.address}", phase=SAVE), *save_steps(node), *relink_steps(node, kept),
-            )  # fmt: skip
-            yield Finding(
-                WARNING, TWO_PRIMARIES, Place.of(node), "A server has come back as a second primary",
-                f"It has started with data from before the promotion of {kept.address}. Both accept writes.",
-                node.at - uptime_s, steps=steps,
-            )  # fmt: skip
+        kept = promoted.get(node.status.promoted_from)
+        if kept is not None and kept.system != node.system and not was_replica(node) and not is_member(node):
+            yield from returned_primary(node, kept)
+
+
+def returned_primary(node: NodeSample, kept: NodeSample) -> Iterator[Finding]:
+    uptime_s = node.number("uptime_in_seconds")
+    if uptime_s is None or uptime_s >= RETURNED_S:
+        return
+    separate = Condition(
+        "separate", f"If {node.address} is meant to be a separate copy", (node.address, kept.address)
+    )
+    yield Finding(
+        WARNING,
+        TWO_PRIMARIES,
+        Place.of(node),
+        "A server has come back as a second primary",
+        f"It has started with data from before the promotion of {kept.address}. Both accept writes.",
+        since=node.at - uptime_s,
+        steps=[
+            Step("Leave this plan", RunDoctor(), phase=SAVE, condition=separate),
+            point_clients_step(kept, SAVE),
+            *save_steps(node),
+            *relink_steps(node, kept),
+        ],
+        variant="returned",
+    )
 
 
 @system_rule(rank=710)
 def no_primary(system: SystemWindow) -> Iterator[Finding]:
-    """Every server replicates another one that answers, so they form a loop."""
+    """Servers that form a loop: each replicates another one that answers."""
     servers = system.servers
     if not servers or system.kind == "cluster" or any(node.role == PRIMARY for node in system.nodes.values()):
         return
@@ -178,41 +221,52 @@ def no_primary(system: SystemWindow) -> Iterator[Finding]:
         in_loop = {upstreams[address] for address in in_loop}
     loop = listed(f"{address} replicates {upstreams[address]}" for address in sorted(in_loop))
     yield Finding(
-        CRITICAL, NO_PRIMARY, Place(system.name), "No server is the primary",
+        CRITICAL,
+        NO_PRIMARY,
+        Place(system.name),
+        "No server is the primary",
         f"{loop}. All writes are refused.{system.suffering(servers, 'READONLY')}",
         max(map(unlinked_since, servers)),
         explains=("READONLY", "MASTERDOWN", "NOMASTERLINK"),
         leads_to=("cut-off", "readonly", "sentinel-primary", "sentinel-down", "no-candidate"),
-    )  # fmt: skip
+    )
 
 
 @system_rule(rank=770)
-def handover(system: SystemWindow) -> Iterator[Finding]:
+def stuck_failovers(system: SystemWindow) -> Iterator[Finding]:
     """A FAILOVER command that makes no progress."""
     for node in system.servers:
         if not node.status.is_handing_over:
             continue
         state, answers = node.fields["master_failover_state"], system.recent(node)
-        steps = {
+        stages = {
             (each.info.get("master_failover_state"), each.info.get("cmdstat_failover")) for each in answers
         }
-        if len(steps) > 1:
+        if len(stages) > 1 or node.at - answers[0].at < STALL_MIN_S:
             continue
-        before = answers[0].status.entries
-        waited_for = [
-            address
-            for address, entry in node.status.entries.items()
-            if address in before and before[address].get("offset") == entry.get("offset")
-            if entry.number("offset") != node.status.known_offset
-        ]
-        is_advancing = state == "waiting-for-sync" and not waited_for and node.status.entries
-        if node.at - answers[0].at >= STALL_MIN_S and not is_advancing:
-            awaited = listed(waited_for) or node.status.primary or "a replica"
-            yield Finding(
-                CRITICAL, FAILOVER_STUCK, Place.of(node), "A FAILOVER is stuck, and all writes wait",
-                f"It is in the state {state}, and waits for {awaited}.", who="FAILOVER",
-                steps=(Step("Cancel it", cli_command(node.address, "FAILOVER", "ABORT")),),
-            )  # fmt: skip
+        stalled = stalled_replicas(answers[0], node)
+        if state == "waiting-for-sync" and node.status.entries and not stalled:
+            continue
+        yield Finding(
+            CRITICAL,
+            FAILOVER_STUCK,
+            Place.of(node),
+            "A FAILOVER is stuck, and all writes wait",
+            f"It is in the state {state}, and waits for {listed(stalled) or node.status.primary or 'a replica'}.",
+            who="FAILOVER",
+            steps=[Step("Cancel it", cli_command(node.address, "FAILOVER", "ABORT"))],
+        )
+
+
+def stalled_replicas(before: NodeSample, primary: NodeSample) -> list[str]:
+    """The replicas that are behind a primary, and have not advanced since its earlier answer."""
+    earlier = before.status.entries
+    return [
+        str(address)
+        for address, entry in primary.status.entries.items()
+        if address in earlier and earlier[address].get("offset") == entry.get("offset")
+        if entry.number("offset") != primary.status.known_offset
+    ]
 
 
 def missing_replicas(system: SystemWindow, primary: NodeSample, lag_max_s: int) -> str:
@@ -239,56 +293,85 @@ def too_few_replicas(system: SystemWindow) -> Iterator[Finding]:
         good = node.info.number("min_slaves_good_slaves")
         if node.role != PRIMARY or good is None or not takes_writes(node):
             continue
-        settings, suffering = settings_of(node), system.suffering([node], "NOREPLICAS")
-        needed, lag_max_s = settings.number("min-replicas-to-write"), settings.number("min-replicas-max-lag")
-        # The errors may be from before the replicas came back.
-        has_returned = system.has_changed(node, "min_slaves_good_slaves")
-        if good >= (needed or 1) and (needed or not suffering or has_returned):
-            continue
-        lags = [entry.number("lag") or 0 for entry in node.status.entries.values()]
-        late_s = [lag_s - lag_max_s for lag_s in lags if lag_max_s and lag_s > lag_max_s]
-        lost = [since for each in system.shards[node.shard] if (since := unlinked_since(each))]
-        without_replicas = Step(
-            "Accept writes without them", cli_command(node.address, "CONFIG", "SET", "min-replicas-to-write", good),
-            "those writes if the primary fails", is_alternative=True,
-        )  # fmt: skip
-        yield Finding(
-            NOTICE if system.has_new_role(node.shard) else CRITICAL, MIN_REPLICAS, Place.of(node),
-            "The primary refuses all writes, because it has too few replicas",
-            f"min-replicas-to-write is {needed or 'not met'}, "
-            f"and {number_of(good, 'replica is', 'replicas are')} online and within "
-            f"min-replicas-max-lag.{missing_replicas(system, node, lag_max_s or 10)}{suffering}",
-            max([*lost, *(node.at - each for each in late_s)], default=0.0),
-            steps=(bring_back_step(node), without_replicas), explains=("NOREPLICAS",), leads_to=("down",),
-        )  # fmt: skip
+        needed = settings_of(node).number("min-replicas-to-write")
+        if needed:
+            is_unmet = good < needed
+        else:  # the errors may be from before the replicas came back
+            has_returned = system.has_changed(node, "min_slaves_good_slaves")
+            is_unmet = good < 1 or (system.errors(node, "NOREPLICAS") > 0 and not has_returned)
+        if is_unmet:
+            yield refused_writes(system, node, good, needed)
+
+
+def refused_writes(system: SystemWindow, node: NodeSample, good: int, needed: int | None) -> Finding:
+    lag_max_s = settings_of(node).number("min-replicas-max-lag")
+    lags = [entry.number("lag") or 0 for entry in node.status.entries.values()]
+    late_since = [node.at - (lag_s - lag_max_s) for lag_s in lags if lag_max_s and lag_s > lag_max_s]
+    lost_since = [unlinked_since(each) for each in system.shards[node.shard]]
+    without_replicas = Step(
+        "Accept writes without them",
+        cli_command(node.address, "CONFIG", "SET", "min-replicas-to-write", good),
+        loses="those writes if the primary fails",
+        is_alternative=True,
+    )
+    return Finding(
+        NOTICE if system.has_new_role(node.shard) else CRITICAL,
+        MIN_REPLICAS,
+        Place.of(node),
+        "The primary refuses all writes, because it has too few replicas",
+        f"min-replicas-to-write is {needed or 'not met'}, "
+        f"and {number_of(good, 'replica is', 'replicas are')} online and within min-replicas-max-lag."
+        f"{missing_replicas(system, node, lag_max_s or 10)}{system.suffering([node], 'NOREPLICAS')}",
+        since=max([*lost_since, *late_since], default=0.0),
+        steps=[*bring_back_steps(node), without_replicas],
+        explains=("NOREPLICAS",),
+        leads_to=("down",),
+    )
 
 
 @system_rule(rank=790)
-def waits(system: SystemWindow) -> Iterator[Finding]:
+def futile_waits(system: SystemWindow) -> Iterator[Finding]:
     """Clients that wait for more replicas than acknowledge."""
     for node in system.servers:
         if node.role != PRIMARY or node.status.quorum.state:
             continue
-        if not node.number("blocked_clients") and not system.calls(node, "wait"):
-            continue
-        clients = clients_of(node)
-        waiting = (
-            clients.waiting if node.number("blocked_clients") and node.at - clients.at <= WINDOW_S else ()
-        )
+        waiting = waiting_clients(node)
         heard = sum(map(node.status.hears_from, node.status.entries))
-        is_long = bool(waiting) and waiting[0].idle_s >= LONG_WAIT_S
-        is_alone = system.calls(node, "wait") and not heard and not node.status.stream_readers
-        is_in_vain = waiting and system.calls(node, "wait") and system.lasts(node, waits_in_vain)
-        if (is_long or is_alone or is_in_vain) and not system.has_new_role(node.shard):
-            yield Finding(
-                WARNING, WAIT, Place.of(node), "WAIT asks for more replicas than acknowledge the writes",
-                f"{heard} of {number_of(len(node.status.entries), 'connected replica')} "
-                f"{'acknowledges' if heard == 1 else 'acknowledge'}."
-                f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
-                who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
-                steps=(bring_back_step(node), Step("Lower the number that WAIT asks for", is_alternative=True)),
-                leads_to=("down",),
-            )  # fmt: skip
+        if not has_futile_waits(system, node, waiting, heard) or system.has_new_role(node.shard):
+            continue
+        lower = Step(
+            "Lower the number that WAIT asks for", Task("lower-wait", node.address), is_alternative=True
+        )
+        yield Finding(
+            WARNING,
+            WAIT,
+            Place.of(node),
+            "WAIT asks for more replicas than acknowledge the writes",
+            f"{heard} of {number_of(len(node.status.entries), 'connected replica')} "
+            f"{'acknowledges' if heard == 1 else 'acknowledge'}."
+            f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
+            who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
+            steps=[*bring_back_steps(node), lower],
+            leads_to=("down",),
+        )
+
+
+def waiting_clients(node: NodeSample) -> Sequence[Client]:
+    """The clients that are in WAIT, if the list of clients is recent."""
+    if not node.number("blocked_clients"):
+        return ()
+    clients = clients_of(node)
+    return clients.waiting if node.at - clients.at <= WINDOW_S else ()
+
+
+def has_futile_waits(system: SystemWindow, node: NodeSample, waiting: Sequence[Client], heard: int) -> bool:
+    """Whether a WAIT has lasted long, or new ones cannot succeed. `heard` counts the replicas that acknowledge."""
+    if waiting and waiting[0].idle_s >= LONG_WAIT_S:
+        return True
+    if not system.calls(node, "wait"):
+        return False
+    is_alone = not heard and not node.status.stream_readers
+    return is_alone or (bool(waiting) and system.lasts(node, waits_in_vain))
 
 
 def waits_in_vain(answer: NodeSample) -> bool:
@@ -299,33 +382,52 @@ def waits_in_vain(answer: NodeSample) -> bool:
 
 @system_rule(rank=800)
 def replica_clients(system: SystemWindow) -> Iterator[Finding]:
+    """Clients that write to a replica, whether it refuses that or not."""
     for node in system.servers:
-        if node.role != REPLICA:
-            continue
-        primary = system.primary_of(node)
-        place = f"{primary.address}, the primary" if primary else "the primary"
-        code = "READONLY" if system.errors(node, "READONLY") else "REDIRECT"
-        if (count := system.errors(node, code)) > 1 and (code == "READONLY" or count >= 10):
-            severity = CRITICAL if code == "READONLY" else WARNING
-            steps = [Step(f"Point the clients at {place}, and have them reconnect")]
-            if primary is not None and node.status.is_in_sync:
-                command = tool_command("failover", primary.address, "--to", node.address)
-                steps.append(Step(f"Have it hand over to {node.address}", command, is_alternative=True))
-            yield Finding(
-                NOTICE if system.has_new_role(node.shard) else severity, READONLY, Place.of(node),
-                "Clients write to a replica", f"It replicates {node.status.primary}.{system.suffering([node], code)}",
-                who=system.senders(node, system.refused_commands(node)), steps=tuple(steps), explains=(code,),
-            )  # fmt: skip
-        if node.info.get("slave_read_only") == "0" and (evidence := own_writes(system, node)):
-            yield Finding(
-                WARNING, WRITABLE_REPLICA, Place.of(node), "A replica takes writes that its primary does not have",
-                f"replica-read-only is no, and {evidence}. The next full synchronization or failover loses them.",
-                steps=(
-                    Step(f"Point the clients at {place}", phase=SAVE), *save_steps(node),
-                    Step("Refuse such writes", cli_command(node.address, "CONFIG", "SET", "replica-read-only", "yes")),
-                    *([restore_step(node, primary)] if primary else []),
-                ),
-            )  # fmt: skip
+        if node.role == REPLICA:
+            yield from filter(None, (refusing_replica(system, node), writable_replica(system, node)))
+
+
+def refusing_replica(system: SystemWindow, node: NodeSample) -> Finding | None:
+    code = "READONLY" if system.errors(node, "READONLY") else "REDIRECT"
+    severity, least = (CRITICAL, 2) if code == "READONLY" else (WARNING, 10)
+    if system.errors(node, code) < least:
+        return None
+    primary = system.primary_of(node)
+    steps = [point_clients_step(primary)]
+    if primary is not None and node.status.is_in_sync:
+        command = tool_command("failover", primary.address, "--to", node.address)
+        steps.append(Step(f"Have it hand over to {node.address}", command, is_alternative=True))
+    return Finding(
+        NOTICE if system.has_new_role(node.shard) else severity,
+        READONLY,
+        Place.of(node),
+        "Clients write to a replica",
+        f"It replicates {node.status.primary}.{system.suffering([node], code)}",
+        who=system.senders(node, system.refused_commands(node)),
+        steps=steps,
+        explains=(code,),
+    )
+
+
+def writable_replica(system: SystemWindow, node: NodeSample) -> Finding | None:
+    if node.info.get("slave_read_only") != "0" or not (evidence := own_writes(system, node)):
+        return None
+    primary = system.primary_of(node)
+    refuse = Step(
+        "Refuse such writes", cli_command(node.address, "CONFIG", "SET", "replica-read-only", "yes")
+    )
+    steps = [point_clients_step(primary, SAVE), *save_steps(node), refuse]
+    if primary is not None:
+        steps.append(restore_step(node, primary))
+    return Finding(
+        WARNING,
+        WRITABLE_REPLICA,
+        Place.of(node),
+        "A replica takes writes that its primary does not have",
+        f"replica-read-only is no, and {evidence}. The next full synchronization or failover loses them.",
+        steps=steps,
+    )
 
 
 def own_writes(system: SystemWindow, node: NodeSample) -> str:
@@ -336,48 +438,42 @@ def own_writes(system: SystemWindow, node: NodeSample) -> str:
     ours, theirs = system.window.answers_of(node), system.window.answers_of(upstream)
     if len(ours) != len(theirs) or system.has_new_role(node.shard):
         return ""
-    # The two were asked at different places in the stream.
-    apart = [
-        abs((a.status.known_offset or 0) - (b.status.known_offset or 0))
-        for a, b in zip(ours, theirs, strict=True)
-    ]
+    first_gap, last_gap = changes_between(ours[0], theirs[0]), changes_between(ours[-1], theirs[-1])
     own, sent = (system.window.growth(each, CHANGES) for each in (node, upstream))
     has_saved = any(system.has_changed(each, "rdb_last_save_time") for each in (node, upstream))
-    if (
-        own
-        and sent is not None
-        and not has_saved
-        and own > 2 * sent + (apart[0] + apart[-1]) / CHANGE_MIN_BYTES
-    ):
+    if own and sent is not None and not has_saved and own > 2 * sent + first_gap + last_gap:
         return f"it has just made {number_of(own, 'change')}, and its primary {sent:.0f}"
     keys, expected = node.info.known_key_count(), upstream.info.known_key_count()
-    if keys is not None and expected is not None and keys > expected + apart[-1] / CHANGE_MIN_BYTES:
+    if keys is not None and expected is not None and keys > expected + last_gap:
         return f"it has {number_of(keys, 'key')}, and its primary {expected}"
     return ""
 
 
+def changes_between(one: NodeSample, other: NodeSample) -> float:
+    """How many changes fit between the places in the replication stream at which two servers have answered."""
+    return abs((one.status.known_offset or 0) - (other.status.known_offset or 0)) / CHANGE_MIN_BYTES
+
+
 @system_rule(rank=730)
-def guarded(system: SystemWindow) -> Iterator[Finding]:
+def guarded_primaries(system: SystemWindow) -> Iterator[Finding]:
     """A primary on which `safe-start-guard` has stopped writes or replication."""
     for node in system.servers:
-        state = node.status.guard
-        if state == "outdated":
-            severity, text = CRITICAL, "The primary has less data than a replica, and refuses writes"
-        elif state == "conflict":
-            severity, text = (
-                CRITICAL,
-                "A replica may have data that the primary lacks, and is not synchronized",
-            )
-        elif state == "waiting":
-            uptime_s = node.number("uptime_in_seconds")
-            severity = NOTICE if uptime_s is not None and uptime_s < USUAL_START_S else CRITICAL
-            text = "The primary accepts no writes until its replicas have reported"
-        else:
+        if (state := node.status.guard) not in GUARD_TITLES:
             continue
-        why = f"safe-start-guard is in the state {state}."
-        if state == "waiting" and (reason := node.fields.get("safe_start_reason")):
-            why = f"The server reports: {reason}."
+        severity, why = CRITICAL, f"safe-start-guard is in the state {state}."
+        if state == "waiting":
+            uptime_s = node.number("uptime_in_seconds")
+            if uptime_s is not None and uptime_s < USUAL_START_S:
+                severity = NOTICE
+            if reason := node.fields.get("safe_start_reason"):
+                why = f"The server reports: {reason}."
         yield Finding(
-            severity, GUARDED, Place.of(node), text, why,
-            explains=("GUARDED", "NOREPLICAS", "LOADING"), leads_to=("cluster-down", "guarded", "sync-refused"),
-        )  # fmt: skip
+            severity,
+            GUARDED,
+            Place.of(node),
+            GUARD_TITLES[state],
+            why,
+            explains=("GUARDED", "NOREPLICAS", "LOADING"),
+            leads_to=("cluster-down", "guarded", "sync-refused"),
+            variant=state,
+        )

@@ -9,7 +9,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis.actions import AddSentinels, Condition, Start, Stop, Task
 from gossamer.ops.diagnosis.best_copy import successor_among
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
-from gossamer.ops.diagnosis.recovery.role_steps import bring_back_step, sentinel_reset_steps, start_step
+from gossamer.ops.diagnosis.recovery.role_steps import bring_back_steps, sentinel_reset_steps, start_step
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.clusters import FAILOVER_BLOCKED
 from gossamer.ops.diagnosis.rules.replica_links import is_loading_data
@@ -184,7 +184,7 @@ def missing_candidate(system: SystemWindow, view: SentinelView, primary: NodeSam
     else:
         runs = Condition("replica-runs", "If a replica runs")
         steps = [
-            bring_back_step(primary),
+            *bring_back_steps(primary),
             Step("Check its replica-announce-ip and -port", Task("correct-address"), condition=runs),
         ]
     yield Finding(
