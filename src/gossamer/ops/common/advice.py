@@ -18,6 +18,7 @@ from gossamer.ops.common.connection_options import (
     option_words,
     route_options,
     sentinel_login_options,
+    sentinel_shell_options,
     site_url,
 )
 from gossamer.ops.common.targets import (
@@ -199,7 +200,7 @@ def line_with_login(command: Command, sites: Sequence[Target]) -> str:
 def is_whole_entry(site: Target, command: Command) -> bool:
     """Whether @NAME means the same as the command's own name for this site."""
     entry = site.access.entry
-    if entry is None or (entry.read_only and command.changes_server()):
+    if entry is None or command.is_for_sentinel():
         return False
     is_same = entry.seeds == site.seeds and entry.sentinel_name == site.sentinel_name and not entry.database
     return is_same or site.name == entry.name
@@ -234,10 +235,12 @@ def shared_access(first: Access, second: Access) -> Access:
 def words_for(command: Command, access: Access, addresses: Sequence[Address]) -> list[Argument]:
     """The connection options for a command, except those that it has already."""
     options: Options = route_options(access, addresses)
-    if not (command.is_for_sentinel() and access.sentinel_password):
+    if command.subcommand != "cli":
+        options |= login_options(access) | sentinel_login_options(access)
+    elif command.is_for_sentinel() and access.sentinel_password:
+        options |= sentinel_shell_options(access)
+    else:
         options |= login_options(access)
-    if command.subcommand != "cli" or command.is_for_sentinel():
-        options |= sentinel_login_options(access)
     for name in command.own_options():
         for replaced in (name, *CONFLICTS.get(name, ())):
             options.pop(replaced, None)

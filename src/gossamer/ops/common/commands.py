@@ -24,9 +24,10 @@ SUBCOMMAND_RIGHTS: Final = {
     "keys delete": ("unlink",),
     "keys expire": ("pexpire",),
     **dict.fromkeys(("cluster check", "cluster info"), ("cluster|nodes",)),
-    **dict.fromkeys(("cluster create", "cluster join", "cluster add-node"), ("cluster|meet",)),
+    **dict.fromkeys(("cluster create", "cluster add-node"), ("cluster|meet",)),
     **dict.fromkeys(("cluster del-node", "cluster forget", "cluster move"), ("cluster|forget",)),
     **dict.fromkeys(("cluster fix", "cluster rebalance", "cluster reshard"), ("cluster|setslot",)),
+    "cluster rolling": ("cluster|failover",),
     "standby status": ("hgetall",),
     **dict.fromkeys(
         ("standby run", "standby switchover", "standby promote", "standby rejoin"), ("acl|setuser",)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Final
 from urllib.parse import quote, urlencode
 
 from gossamer.ops.common.commands import Argument, Secret
@@ -23,6 +24,7 @@ from gossamer.ops.common.targets import (
 )
 
 Options = dict[str, Argument | None]  # None: the option takes no value
+SENTINEL_PASSWORD: Final = Secret("SENTINEL_PASSWORD")
 
 
 def option_words(options: Options) -> list[Argument]:
@@ -87,8 +89,20 @@ def sentinel_login_options(access: Access) -> Options:
     """The options that log in to Sentinels that have their own login."""
     options: Options = {"--sentinel-user": access.sentinel_user} if access.sentinel_user else {}
     if access.sentinel_password not in ("", os.environ.get(SENTINEL_PASSWORD_VARIABLE)):
-        options["--sentinel-pass"] = Secret("SENTINEL_PASSWORD")
+        options["--sentinel-pass"] = SENTINEL_PASSWORD
     return options
+
+
+def sentinel_shell_options(access: Access) -> Options:
+    """The Sentinels' own login for `gossamer cli`, which gives the server that it names only its usual login."""
+    options: Options = {"--user": access.sentinel_user} if access.sentinel_user else {}
+    if path := file_of(access.sentinel_password):
+        return options | {"--password-file": path}
+    is_in_environment = access.sentinel_password == os.environ.get(SENTINEL_PASSWORD_VARIABLE)
+    return options | {
+        "--no-auth-warning": None,
+        "--pass": Secret(SENTINEL_PASSWORD_VARIABLE) if is_in_environment else SENTINEL_PASSWORD,
+    }
 
 
 def site_url(site: Target, password_variable: str) -> Argument:
