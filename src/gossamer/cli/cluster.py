@@ -28,6 +28,7 @@ from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import WAIT, Job, fields_of
 from gossamer.cli.subcommand import REPEAT, Subcommand, Writes
 from gossamer.ops.common import runtime
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.targets import Access, target_of_text
 
@@ -66,7 +67,11 @@ def forget(line: Line) -> Job:
     line.read_seed()
     given = line.arguments
     if not node_ids and not line.rest and not given.dead:
-        raise Stop(f"{WRONG_NUMBER}: name a running node, then the nodes to forget or --dead", to_stderr=True)
+        raise Stop(
+            f"{WRONG_NUMBER}: name a running node, then the nodes to forget or --dead",
+            to_stderr=True,
+            cause=ErrorCause.USAGE,
+        )
     names = [*node_ids, *(node_name(given, word) for word in line.rest)]
     return lambda session: run_forget(session, names, given.dead, given.watch_s)
 

@@ -20,6 +20,7 @@ from gossamer.cli.subcommand import Subcommand
 from gossamer.cli.suggestions import suggestion, unrecognized_option
 from gossamer.ops.cluster.plan import MigrationOptions
 from gossamer.ops.common.console import print_error
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.targets import (
     Address,
@@ -162,5 +163,5 @@ class Line:
     def exactly(self, count: int) -> list[str]:
         """The remaining arguments. There must be `count` of them; -1: at least one."""
         if len(self.rest) != count and not (count < 0 and self.rest):
-            raise Stop(WRONG_NUMBER, to_stderr=True)
+            raise Stop(WRONG_NUMBER, to_stderr=True, cause=ErrorCause.USAGE)
         return self.rest

@@ -1,5 +1,7 @@
 """Why a subcommand has failed: the kind, the message and the next step, for people and for JSON.
 
+The kind and the next step follow from the error's cause (`common/errors.py`), never from its message.
+
 Only a run that fails imports this. Invariant: no text that leaves here has a password.
 """
 
@@ -13,28 +15,32 @@ from itertools import pairwise
 from typing import Final
 
 from gossamer.cli.subcommand import Subcommand
-from gossamer.ops.common.channel import tls_hint
-from gossamer.ops.common.client import LOGIN_REFUSED, Refused, Unreachable
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import SeveralPrimaries
+from gossamer.ops.common.errors import NO_CONTACT, NO_LISTENER, ErrorCause, cause_of, foremost_cause, hint_of
 from gossamer.ops.common.guard import ReadOnlyError
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.outcome import Outcome
-from gossamer.ops.common.session import ERROR_MARK, Session, SessionOptions, Stop
+from gossamer.ops.common.session import ERROR_MARK, Session, SessionOptions, Stop, without_error_marks
 from gossamer.ops.common.targets import LocationError, without_passwords
 
 UNCHANGED: Final = "Nothing was changed."
 EXPECTED: Final = (
-    LocationError, MemoryError, OSError, ReadOnlyError, Refused, SeveralPrimaries, Stop, Unreachable,
-)  # fmt: skip
-# The tools wrap an error in others, or store it as text, so only its text tells the kind. "with error:" begins the
-# reply of another server to MIGRATE.
-KINDS: Final = {
-    "usage": r"^\[ERR\] Wrong number of arguments for",
-    "login": rf"(?<!with error): (NOAUTH|WRONGPASS) |{LOGIN_REFUSED}",
-    "permission": r"(?<!with error): NOPERM ",
-    "unreachable": r"(?i):\d+( does not answer)?: (connection refused|no answer in time|no route to host|"
-    r"network is unreachable|name or service not known|temporary failure in name|no connection could be made)",
+    LocationError,
+    MemoryError,
+    OSError,
+    ReadOnlyError,
+    Refused,
+    SeveralPrimaries,
+    Stop,
+    Unreachable,
+)
+ERROR_KINDS: Final = {
+    ErrorCause.USAGE: "usage",
+    ErrorCause.LOGIN: "login",
+    ErrorCause.PERMISSION: "permission",
+    **dict.fromkeys(NO_LISTENER | NO_CONTACT, "unreachable"),
 }
 
 
@@ -45,22 +51,26 @@ class Failure:
     hint: str = ""  # the next step, unless the text has it
 
     def fields(self) -> dict[str, object]:
-        text = re.sub(f"(?m)^{re.escape(ERROR_MARK)}", "", self.text.strip())
+        text = without_error_marks(self.text)
         return {"error": without_passwords(text), "error_kind": self.kind, "hint": self.hint or None}
 
     def report(self, program: str) -> None:
         text = str(self.fields()["error"])
-        for line in sentences(text, self.hint).split("\n"):
+        for line in join_sentences(text, self.hint).split("\n"):
             print_error(f"{program}: {line}")
 
 
-def sentences(first: str, *others: str) -> str:
+def join_sentences(first: str, *others: str) -> str:
+    """A message, and the sentences that follow it."""
     rest = " ".join(filter(None, others))
     return f"{first.removesuffix('.')}. {rest}" if rest else first
 
 
 def usage_failure(text: str, argv: Sequence[str]) -> Failure:
-    """The parser repeats what it does not understand, which may be the value of a misplaced password option."""
+    """The failure for a wrong command line, without the values of its password options.
+
+    The parser repeats what it does not understand, which may be the value of a misplaced option.
+    """
     joined = [(word.partition("=")[0], word.partition("=")[2]) for word in argv]
     for flag, value in [*pairwise(argv), *joined]:
         if value and re.fullmatch(r"-a|-(?!-askpass|-no-|-remove-)[\w-]*(pass(wo?r?d)?|auth)", flag):
@@ -69,64 +79,76 @@ def usage_failure(text: str, argv: Sequence[str]) -> Failure:
     return Failure("usage", without_passwords(text))
 
 
-def classified(subcommand: Subcommand, text: str) -> Failure:
-    kind = next((kind for kind, pattern in KINDS.items() if re.search(pattern, text)), "failed")
-    password = next(
-        (each.flags[0] for each in subcommand.connection_options() if each.dest == "password"), ""
-    )
+def failure_of(subcommand: Subcommand, text: str, cause: ErrorCause | None, hint: str | None) -> Failure:
+    """The failure with this message and cause. Without a `hint` of its own, it gets the usual one for its kind."""
+    kind = "failed" if cause is None else ERROR_KINDS.get(cause, "failed")
+    return Failure(kind, text, usual_hint(subcommand, kind) if hint is None else hint)
+
+
+def usual_hint(subcommand: Subcommand, kind: str) -> str:
+    """The next step after a failure of this kind; empty if there is none, or the subcommand logs in to no server."""
+    password_flags = [each.flags[0] for each in subcommand.connection_options() if each.dest == "password"]
+    if not password_flags:
+        return ""
     hints = {
-        "login": f"Give the password with {password}, --password-file or $REDISCLI_AUTH, and an ACL user with --user "
-        "(for Sentinels: --sentinel-pass).",
+        "login": f"Give the password with {password_flags[0]}, --password-file or $REDISCLI_AUTH, and an ACL user with "
+        "--user (for Sentinels: --sentinel-pass).",
         "permission": f"`gossamer acl {subcommand.name}` prints the permissions that it needs.",
         "unreachable": "Check the address, and that the server is running.",
     }
-    has_advice = re.search(r" --[a-z]|gossamer [a-z]|\bagain\b", text)
-    return Failure(kind, text, hints.get(kind, "") if password and not has_advice else "")
+    return hints.get(kind, "")
 
 
 def error_text(error: BaseException) -> str:
     if isinstance(error, MemoryError):
         return "out of memory; the largest value must fit into this process"
-    if isinstance(error, Unreachable):
-        return lack_of_quorum(error) or str(error)
     if isinstance(error, OSError) and error.strerror:
-        return f"{error.filename2 or error.filename or ''}: {error.strerror}".removeprefix(": ")
+        filename = error.filename2 or error.filename
+        return f"{filename}: {error.strerror}" if filename else error.strerror
     return str(error)
 
 
 def report_error(
     subcommand: Subcommand, error: BaseException, outcome: Outcome, uses_valkey_wording: bool
 ) -> Failure:
+    """Print the error that has ended a subcommand, and return its failure."""
+    notes = getattr(error, "__notes__", ())
+    if isinstance(error, Unreachable) and (missing_quorum := lack_of_quorum(error)):
+        error = Stop(f"{ERROR_MARK}{missing_quorum}")
     text = error_text(error)
     if not text:
         return printed_failure(subcommand, outcome)
-    failure = classified(subcommand, sentences(text, *getattr(error, "__notes__", ())))
-    if outcome.targets and not failure.hint:
-        failure.hint = tls_hint(text, all(each.access.tls for each in outcome.targets))
-    if not (subcommand.has_redis_cli_errors and isinstance(error, (Stop, Refused, Unreachable))):
-        if not isinstance(error, Stop):  # only a Stop has lines; any other newline is part of a name
-            failure.text = failure.text.replace("\n", "\\n")
-        failure.report(f"gossamer {subcommand.name}")
+    failure = failure_of(subcommand, join_sentences(text, *notes), cause_of(error), hint_of(error))
+    if subcommand.has_redis_cli_errors and isinstance(error, (Stop, Refused, Unreachable)):
+        print_like_redis_cli(error, uses_valkey_wording)
+        if failure.hint and failure.kind != "unreachable":  # there, standard error equals that of redis-cli
+            print_error(failure.hint)
         return failure
-    session = Session(SessionOptions(valkey=uses_valkey_wording))
-    if isinstance(error, Stop):
-        (session.print_error if error.to_stderr else session.print_line)(without_passwords(text))
-    elif isinstance(error, Refused):
-        session.print_line(f"{ERROR_MARK}{error.address}: {error.text}")
-    elif text == str(error):
-        session.print_error_for(error)
-    else:
-        session.print_line(f"{ERROR_MARK}{text}")
-    if failure.hint and failure.kind != "unreachable":  # there, standard error equals that of redis-cli
-        print_error(failure.hint)
+    if not isinstance(error, Stop):  # only a Stop has lines; any other newline is part of a name
+        failure.text = failure.text.replace("\n", "\\n")
+    failure.report(f"gossamer {subcommand.name}")
     return failure
+
+
+def print_like_redis_cli(error: Stop | Refused | Unreachable, uses_valkey_wording: bool) -> None:
+    """Print an error in the words of redis-cli, and on the same stream."""
+    session = Session(SessionOptions(valkey=uses_valkey_wording))
+    if isinstance(error, Unreachable):
+        session.print_error_for(error)
+    elif isinstance(error, Refused):
+        session.report_error(f"{error.address}: {error.text}")
+    elif error.to_stderr:
+        session.print_error(without_passwords(str(error)))
+    else:
+        session.print_line(without_passwords(str(error)))
 
 
 def printed_failure(subcommand: Subcommand, outcome: Outcome) -> Failure:
     """The failure of a tool that has printed its errors itself."""
-    return classified(
-        subcommand, "\n".join(outcome.errors) or "it has failed; standard error has the details"
-    )
+    text = "\n".join(map(str, outcome.errors)) or "it has failed; standard error has the details"
+    cause = foremost_cause(error.cause for error in outcome.errors)
+    hint = next((error.hint for error in outcome.errors if error.cause is cause), None)
+    return failure_of(subcommand, text, cause, hint)
 
 
 def report_interruption(subcommand: Subcommand, interrupt: KeyboardInterrupt, has_changed: bool) -> Failure:
@@ -134,7 +156,7 @@ def report_interruption(subcommand: Subcommand, interrupt: KeyboardInterrupt, ha
     if not subcommand.if_interrupted:
         return Failure("interrupted", "interrupted")
     notes = getattr(interrupt, "__notes__", [subcommand.if_interrupted]) if has_changed else [UNCHANGED]
-    failure = Failure("interrupted", sentences("interrupted", *notes))
+    failure = Failure("interrupted", join_sentences("interrupted", *notes))
     failure.report(f"gossamer {subcommand.name}")
     return failure
 

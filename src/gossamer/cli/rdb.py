@@ -69,9 +69,9 @@ def added_seconds(text: str) -> int:
 def failures() -> tuple[type[Exception], ...]:
     from gossamer.ops.data.dataset import DataError
     from gossamer.ops.data.sources import SourceError
-    from gossamer.ops.files.rdb_reading import ToolError
+    from gossamer.ops.files.rdb_reading import RdbToolError
 
-    return ToolError, SourceError, DataError
+    return RdbToolError, SourceError, DataError
 
 
 def selection_of(arguments: Arguments) -> Selection:
@@ -223,11 +223,11 @@ def write_options(arguments: Arguments, is_strict: bool) -> WriteOptions:
 
 def convert(arguments: Arguments) -> None:
     from gossamer.ops.files import rdb_files
-    from gossamer.ops.files.rdb_reading import ToolError
+    from gossamer.ops.files.rdb_reading import RdbToolError
 
     sources = find(arguments, [arguments.source])
     if len(sources) != 1:
-        raise ToolError(
+        raise RdbToolError(
             f"found {number_of(len(sources), 'snapshot')}; convert takes one, gossamer rdb merge takes several"
         )
     options = write_options(arguments, arguments.strict)
@@ -244,7 +244,7 @@ def merge(arguments: Arguments) -> None:
 
 def split(arguments: Arguments) -> None:
     from gossamer.ops.files import rdb_files
-    from gossamer.ops.files.rdb_reading import ToolError
+    from gossamer.ops.files.rdb_reading import RdbToolError
 
     if arguments.given.isdisjoint(("--into", "--slots", "--like")):
         raise UsageError("one of --into, --slots and --like is required")
@@ -252,9 +252,9 @@ def split(arguments: Arguments) -> None:
     if arguments.like:
         ranges = rdb_files.ranges_of_cluster(checked_word(arguments, arguments.like), access_of(arguments))
     if not ranges or len(ranges) > 1000:
-        raise ToolError("1 to 1000 files can be written")
+        raise RdbToolError("1 to 1000 files can be written")
     if len(ranges) > 1 and "{}" not in arguments.output:
-        raise ToolError("the output name needs {} as a placeholder for the file number")
+        raise RdbToolError("the output name needs {} as a placeholder for the file number")
     paths = [arguments.output.replace("{}", str(index)) for index in range(len(ranges))]
     sources = find(arguments, arguments.sources)
     print_all(rdb_files.split(sources, paths, ranges, write_options(arguments, is_strict=True)))

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from contextlib import ExitStack
 
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import OTHER_SERVER, Connect, DiscoveredNode
+from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, address_named
 from gossamer.ops.common.targets import Access, Address
@@ -29,7 +29,9 @@ def add_named(
     """
     silent = []
     for address in dict.fromkeys(addresses):
-        if address_named(address, [node.address for node, why in opened.absent if why != OTHER_SERVER]):
+        if address_named(
+            address, [node.address for node, _ in opened.absent if not opened.is_unrelated(node)]
+        ):
             silent.append(address)
         elif opened.find(address) is None:
             known = {server.address: status_of(server) for server in opened.servers}

@@ -89,18 +89,21 @@ def report_group(session: Session, group: QuorumGroup, opened: OpenSystem) -> di
     hidden = group.hidden_primary()
     starting = [each for each in group.participants if each.is_starting()]
     if hidden and not primaries:
-        session.print_line(f"[ERR] {hidden}")
+        session.report_error(hidden)
     elif starting and not primaries:
-        session.print_line(
-            f"[ERR] No primary yet: {number_of(len(starting), 'server is', 'servers are')} loading"
+        session.report_error(
+            f"No primary yet: {number_of(len(starting), 'server is', 'servers are')} loading"
         )
     elif not primaries:
         answers = any(each.server.is_primary and not each.status.state for each in group.participants)
         fault = "lacks durability quorum" if answers else "does not answer"
-        session.print_line(f"[ERR] The primary of {best.server} {fault}")
+        session.report_error(f"The primary of {best.server} {fault}")
     else:
-        mark = "[OK]" if is_healthy else "[ERR]" if status.is_unavailable else "[WARNING]"
-        session.print_line(f"{mark} {best.server}: {status.summary()}")
+        summary = f"{best.server}: {status.summary()}"
+        if status.is_unavailable and not is_healthy:
+            session.report_error(summary)
+        else:
+            session.print_line(f"{'[OK]' if is_healthy else '[WARNING]'} {summary}")
         if status.problem:
             session.print_line(f"    {status.problem}")
         elif not status.failures_tolerated:

@@ -13,7 +13,7 @@ from typing import Final
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import OTHER_SERVER, DiscoveredNode, Shard
+from gossamer.ops.common.discovery import DiscoveredNode, Shard
 from gossamer.ops.common.quorum import QuorumMember, QuorumStatus
 from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.session import Session
@@ -115,7 +115,7 @@ def groups_in(
 def add_unrelated(session: Session, target: Target, opened: OpenSystem, group: QuorumGroup) -> None:
     """Add servers that only seemed unrelated, because one that loads its log has no replication history yet."""
     has_no_history = any(each.server.is_primary and each.is_starting() for each in group.participants)
-    for node in [node for node, reason in opened.absent if reason == OTHER_SERVER]:
+    for node in [node for node, _ in opened.absent if opened.is_unrelated(node)]:
         with suppress(Unreachable, Refused):
             server = InspectedServer(node, session.connect(node.address, target.access))
             opened.servers.append(server)

@@ -30,6 +30,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
+from gossamer.ops.common.errors import ErrorCause, ToolError, cause_of
 from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.readable import Readable
@@ -65,8 +66,10 @@ CHECKSUM_BYTES: Final = 8
 ATTEMPTS: Final = 3
 RETRY_S: Final = 2.0
 
+SCAN_RIGHTS_HINT: Final = "`gossamer acl backup --scan` prints the permissions that it needs."
 
-class BackupError(Exception):
+
+class BackupError(ToolError):
     """The backup cannot be made; the text says why."""
 
 
@@ -302,14 +305,10 @@ class Backup:
             except READ_FAILURES as error:
                 with suppress(Unreachable, Refused):
                     self.source.layout.check_unchanged()  # if the layout changed, report that instead
-                text = f"no backup: {error}"
-                if (
-                    self.source.scans
-                    and isinstance(error, Refused)
-                    and error.error.message.startswith(b"NOPERM ")
-                ):
-                    text += ". `gossamer acl backup --scan` prints the permissions that it needs"
-                raise BackupError(text) from error
+                lacks_scan_rights = self.source.scans and cause_of(error) is ErrorCause.PERMISSION
+                raise BackupError(
+                    f"no backup: {error}", hint=SCAN_RIGHTS_HINT if lacks_scan_rights else None
+                ) from error
             self.add(record)
         self.source.layout.check_unchanged()
 

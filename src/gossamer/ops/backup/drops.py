@@ -26,7 +26,9 @@ from gossamer.ops.backup.archive import Window, window_of
 from gossamer.ops.backup.evidence import (
     ALL_SLOTS,
     AOF_RESTART,
+    CAUSE_WORDS,
     FLUSH,
+    RESTART,
     UNKNOWN,
     Causes,
     ShardReport,
@@ -48,7 +50,14 @@ FEW_KEYS: Final = 10
 TOTAL: Final = "the source"
 # The part of a drop that no count shows. It differs from TOTAL so that regular flushes displace no other pin.
 REFILLED: Final = "the refilled source"
-HIDDEN_KEYS: Final = "other keys may be missing"
+# The words by which a census of release 0.7.0 or earlier gives the causes of a drop. The first match counts.
+OLD_CAUSE_WORDS: Final = {
+    "may have been a flush": UNKNOWN,
+    "a flush": FLUSH,
+    "a restart from an AOF": AOF_RESTART,
+    "a restart": RESTART,
+}
+OLD_HIDDEN_KEYS: Final = "other keys may be missing"
 
 
 def is_almost_empty(before: int, after: int) -> bool:
@@ -81,11 +90,16 @@ class Drop:
     part: str  # TOTAL, REFILLED, "slots 0-99" or "database 3"
     before: int  # the key count, while under a tenth of it is left; then 0
     at_ms: int  # when it was noticed
-    text: str
+    text: str  # only for display
     is_routine: bool  # expiry explains it, it is tiny, or nothing suggests a loss
     is_emptied: bool  # by a flush or a restart, and the keys have not come back
     # The slots of the shards that were flushed or restarted, if all others are known to be intact.
     cause_slots: list[list[int]] = field(default_factory=list)
+    cause: str = ""  # FLUSH, RESTART, AOF_RESTART or UNKNOWN, if one applies to `part`
+    hidden_cause: str = ""  # the flush or restart that may also have taken keys outside `part`
+
+    def may_follow_flush(self) -> bool:
+        return not {self.cause, self.hidden_cause}.isdisjoint((FLUSH, UNKNOWN))
 
     def db_index(self) -> int:
         kind, _, index = self.part.partition(" ")
@@ -107,7 +121,7 @@ class Drop:
         window = None
         with suppress(StoreError):  # whoever restores it learns of the damage
             backup = read_manifest(store, self.backup)
-            if (window := window_of(store, backup)) and FLUSH in self.text and not self.is_after(window):
+            if (window := window_of(store, backup)) and self.may_follow_flush() and not self.is_after(window):
                 db_index = self.db_index() if self.db_index() >= 0 else fullest_database(backup)
                 if flush := worst_flush(
                     flushes_in(store, backup, window, None), db_index, len(backup.shards)
@@ -261,9 +275,10 @@ def drops_between(state: State, before: Census, after: Census, causes: Causes) -
             part,
             count,
             after.at_ms,
-            f"{text} after {cause}" if cause else text,
+            f"{text} after {CAUSE_WORDS[cause]}" if cause else text,
             is_routine=cause in ("", UNKNOWN) and not lost_persistent,
             is_emptied=bool(cause) and is_lost and is_almost_empty(count, left),
+            cause=cause,
         )
 
 
@@ -284,12 +299,33 @@ def advance(state: State, before: Census, after: Census, causes: Causes) -> Cens
     return replace(after, drops=sum(days.values(), []), accepted_ms=before.accepted_ms)
 
 
+def causes_in_old_text(text: str) -> dict[str, str]:
+    """The fields `cause` and `hidden_cause` of a stored drop that has only its sentence."""
+
+    def cause_named_in(words: str) -> str:
+        return next((cause for old_words, cause in OLD_CAUSE_WORDS.items() if old_words in words), "")
+
+    first_part, hides_keys, second_part = text.partition(OLD_HIDDEN_KEYS)
+    cause = cause_named_in(first_part)
+    hidden_cause = (cause_named_in(second_part) or cause) if hides_keys else ""
+    return {"cause": cause, "hidden_cause": hidden_cause}
+
+
+def stored_drop(drop: Drop) -> dict[str, object]:
+    """The fields of a drop, except for those that `read_census` restores without them.
+
+    Earlier releases refuse a census with fields that they do not know, and would then prune its pinned backups.
+    """
+    implied = {"cause_slots": [], **causes_in_old_text(drop.text)}
+    return {
+        name: value for name, value in asdict(drop).items() if name not in implied or implied[name] != value
+    }
+
+
 def write_census(store: Store, backup: Manifest, census: Census) -> None:
     body = asdict(replace(census, slots=None))
     del body["slots"]
-    for drop in body["drops"]:
-        if not drop["cause_slots"]:
-            del drop["cause_slots"]  # earlier releases refuse fields that they do not know
+    body["drops"] = [stored_drop(drop) for drop in census.drops]
     if census.slots:
         body["slots"] = census.slots.encode()
     store.put(
@@ -304,7 +340,8 @@ def read_census(store: Store, backup: Manifest) -> Census | None:
         if body.pop("crc32") != crc32(canonical(body)):
             raise ValueError("wrong checksum")
         slots = SlotCounts.decode(body["slots"]) if "slots" in body else None
-        return Census(**body | {"slots": slots, "drops": [Drop(**drop) for drop in body["drops"]]})
+        drops = [Drop(**causes_in_old_text(drop["text"]) | drop) for drop in body["drops"]]
+        return Census(**body | {"slots": slots, "drops": drops})
     except Absent:
         return None
     except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -344,7 +381,7 @@ def with_latest_source(drop: Drop, census: Census, states: Sequence[State]) -> D
         flush = worst_flush(window.flushes, db_index, len(end.backup.shards))
         if (
             flush
-            and FLUSH in drop.text
+            and drop.may_follow_flush()
             and own.at_ms < recovery_from(end.backup, window, flush).to_ms <= drop.at_ms
         ):
             return replace(drop, backup=name, to_latest=False)
@@ -375,8 +412,8 @@ def drops_inside(end: State, after: Census) -> Iterator[Drop]:
     if end.window and end.window.has_flush and end.backup.name not in pinned:
         peak = peak_count(end.window)
         if peak >= FEW_KEYS and has_collapsed(peak, left := after.keys[TOTAL]):
-            text = f"the key count of {TOTAL} fell from {peak} to {left} after {FLUSH}"
-            yield Drop(end.backup.name, False, TOTAL, peak, after.at_ms, text, False, False)
+            text = f"the key count of {TOTAL} fell from {peak} to {left} after {CAUSE_WORDS[FLUSH]}"
+            yield Drop(end.backup.name, False, TOTAL, peak, after.at_ms, text, False, False, cause=FLUSH)
 
 
 def hidden_drops(snapshot: State, count: int, after: Census, cause: str) -> Iterator[Drop]:
@@ -384,17 +421,21 @@ def hidden_drops(snapshot: State, count: int, after: Census, cause: str) -> Iter
     if cause and count and all(drop.backup != snapshot.backup.name for drop in after.warned_drops()):
         is_routine = cause == AOF_RESTART
         subject = "key count" if is_routine else "keys may be missing"
-        text = f"{subject} after {cause}: {TOTAL} had {count}, and now has {after.keys[TOTAL]}"
-        yield Drop(snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, is_routine, False)
+        text = f"{subject} after {CAUSE_WORDS[cause]}: {TOTAL} had {count}, and now has {after.keys[TOTAL]}"
+        yield Drop(
+            snapshot.backup.name, False, REFILLED, 0, after.at_ms, text, is_routine, False, cause=cause
+        )
 
 
 def with_hidden_keys(drop: Drop, count: int, after: Census, cause: str) -> Drop:
     """A flush or an empty restart may have taken more than the database or the slots whose count shows it."""
     if not cause or drop.is_routine or drop.part in (TOTAL, REFILLED) or drop.at_ms != after.at_ms:
         return drop
-    when = "" if drop.text.endswith(cause) else f" after {cause}"
+    when = "" if drop.cause == cause else f" after {CAUSE_WORDS[cause]}"
     totals = f"{TOTAL} had {count}, and now has {after.keys[TOTAL]}"
-    return replace(drop, text=f"{drop.text}, and {HIDDEN_KEYS}{when}: {totals}")
+    return replace(
+        drop, text=f"{drop.text}, and other keys may be missing{when}: {totals}", hidden_cause=cause
+    )
 
 
 def affected_slots(before: Census, after: Census, causes: Causes, reports: Sequence[ShardReport]) -> int:

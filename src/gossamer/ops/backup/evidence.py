@@ -21,10 +21,17 @@ from gossamer.ops.data.shards import candidates, info_if_reachable
 from gossamer.ops.stores.backup_records import slot_mask
 from gossamer.ops.topology.identity import was_replica
 
-FLUSH: Final = "a flush"
-RESTART: Final = "a restart"
-AOF_RESTART: Final = "a restart from an AOF"
-UNKNOWN: Final = "what may have been a flush"  # no command statistics, or a backup without a census
+# The causes of a drop. A census may store these values.
+FLUSH: Final = "flush"
+RESTART: Final = "restart"
+AOF_RESTART: Final = "aof-restart"
+UNKNOWN: Final = "unknown"  # no command statistics, or a backup without a census
+CAUSE_WORDS: Final = {
+    FLUSH: "a flush",
+    RESTART: "a restart",
+    AOF_RESTART: "a restart from an AOF",
+    UNKNOWN: "what may have been a flush",
+}
 ALL_SLOTS: Final = (1 << SLOTS) - 1
 
 Causes = dict[str, int]  # FLUSH, RESTART or UNKNOWN -> the `slot_mask` of the slots that it can have emptied

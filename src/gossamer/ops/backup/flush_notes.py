@@ -10,8 +10,8 @@ from operator import or_
 from typing import Final
 
 from gossamer.base.copies import has_collapsed
-from gossamer.ops.backup.drops import HIDDEN_KEYS, Census, Drop, ranges_in
-from gossamer.ops.backup.evidence import ALL_SLOTS, FLUSH
+from gossamer.ops.backup.drops import Census, Drop, ranges_in
+from gossamer.ops.backup.evidence import ALL_SLOTS
 from gossamer.ops.backup.flushes import (
     Recovery,
     Request,
@@ -69,7 +69,7 @@ def unarchived_recovery(
     if not (slots or later_drops or unexplained):
         return None
     databases = {
-        -1 if HIDDEN_KEYS in drop.text else drop.db_index() for drop in [*later_drops, *unexplained] or drops
+        -1 if drop.hidden_cause else drop.db_index() for drop in [*later_drops, *unexplained] or drops
     }
     db_index = databases.pop() if len(databases) == 1 else -1
     usable = [each for each in ends if precedes_loss(each, backup, until_ms, bool(explained))]
@@ -108,7 +108,7 @@ def recoveries(
     drops = [
         drop
         for drop in (census.warned_drops() if census else ())
-        if drop.backup == backup.name and (drop.is_emptied or FLUSH in drop.text)
+        if drop.backup == backup.name and (drop.is_emptied or drop.may_follow_flush())
     ]
     if drops and (recovery := unarchived_recovery(store, states, backup, drops, request.key)):
         found.append(recovery)

@@ -49,7 +49,7 @@ from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.shards import status_if_reachable
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.data.staleness import replica_staleness
-from gossamer.ops.files.rdb_reading import ToolError
+from gossamer.ops.files.rdb_reading import RdbToolError
 from gossamer.ops.stores.backup_records import (
     Manifest,
     ShardRecord,
@@ -64,7 +64,7 @@ from gossamer.ops.stores.stores import Store, StoreError
 UNHEALTHY: Final = 3
 OBJECTS_EVERY_S: Final = 10.0
 FAILURES: Final = (
-    BackupError, StoreError, DataError, SourceError, SnapshotRefused, SeveralPrimaries, ToolError,
+    BackupError, StoreError, DataError, SourceError, SnapshotRefused, SeveralPrimaries, RdbToolError,
     TargetError, Unreachable, Refused, CorruptError,
 )  # fmt: skip
 

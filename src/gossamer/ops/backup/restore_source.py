@@ -35,9 +35,8 @@ from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import of_types
 from gossamer.rdb.transfer.entry_times import persist, with_fields_expiring
 
-FIELDS_EXPIRED: Final = (
-    "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
-)
+WITH_EXPIRED_FIELDS: Final = "hashes with fields that have expired since they were saved"
+FIELDS_EXPIRED: Final = f"{WITH_EXPIRED_FIELDS} (--ttl drop-all keeps them)"
 
 SERVER_IN_TARGET: Final = re.compile(r"^(\w+://(?:[^/@]*@)?)?[^/@?]+(?=(/\d*)?(\?.*)?$)")
 

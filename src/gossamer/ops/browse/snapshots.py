@@ -21,6 +21,7 @@ from gossamer.ops.browse.transfer.problems import page_lines
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection
+from gossamer.ops.common.errors import ErrorCause, cause_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, LocationError, Target
 from gossamer.ops.data.aof_files import only_aof_at
@@ -73,7 +74,7 @@ class SnapshotSource(DataSource):
                 self.attach(Target((load().address,), Access(read_only=True)))
             except (*FAILURES, LocationError, OSError) as error:
                 self.error = f"{self.name} cannot be opened: {error}"
-                if "OOM " in self.error:
+                if cause_of(error) is ErrorCause.OUT_OF_MEMORY:
                     self.error = (
                         f"{self.name} does not fit into memory; open a part of it with --keys or --db"
                     )

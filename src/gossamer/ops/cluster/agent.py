@@ -434,7 +434,7 @@ class Agent:
             if linking_s > WARN_AFTER_S and not self.has_warned:
                 self.has_warned = True
                 for line in unreachable_pairs(self.state.members):
-                    self.session.print_line(f"[ERR] {line}")
+                    self.session.report_error(line)
             return False
         if isinstance(step, Migrate) and runtime.monotonic() < self.retry_s:
             return False

@@ -32,9 +32,12 @@ class Findings:
     def is_healthy(self) -> bool:
         return not self.errors
 
-    def error(self, text: str, mark: str = "[ERR]") -> None:
+    def error(self, text: str, is_shown_as_warning: bool = False) -> None:
         self.errors.append(text)
-        self.session.print_line(f"{mark} {text}")
+        if is_shown_as_warning:
+            self.session.print_line(f"[WARNING] {text}")
+        else:
+            self.session.report_error(text)
 
     def warn(self, text: str) -> None:
         self.differences.append(text)
@@ -154,7 +157,9 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
                 f"Node {member} has {number_of(fenced, 'slot')} in an unfinished handover.", "[WARNING]"
             )
     if open_slots := view.open_slots():
-        findings.error(f"The following slots are open: {','.join(map(str, open_slots))}.", "[WARNING]")
+        findings.error(
+            f"The following slots are open: {','.join(map(str, open_slots))}.", is_shown_as_warning=True
+        )
 
 
 def report_strays(session: Session, view: ClusterView, findings: Findings) -> None:

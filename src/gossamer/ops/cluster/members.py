@@ -436,7 +436,10 @@ def run_forget(session: Session, names: list[str], dead: bool, watch_s: float | 
             is_gone = confirm_forgotten(session, view, [*by_id, *running], watch_s)
         if is_gone and all(are_complete):
             journal.end()
-        session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
+        if is_gone:
+            session.print_line("[OK] Forgotten by all nodes.")
+        else:
+            session.report_error("Gossip brings a node back.")
         return 0 if is_gone else 1
 
 

@@ -10,7 +10,7 @@ import errno
 import os
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.errors import ErrorCause, ToolError
+from gossamer.ops.common.errors import DISCONNECTIONS, NO_HINT, ErrorCause, ToolError
 from gossamer.ops.common.guard import ReadOnlyError, awaits_change, check_change, is_dry_run, record_change
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
 from gossamer.system.kind import HAS_SIGNALS
@@ -29,6 +29,8 @@ TUNNEL_TIMEOUT_S: Final = 20.0  # ssh has to log in first
 TIMED_OUT: Final = "no answer in time"
 CLOSED: Final = "the connection is closed"
 OUT_OF_FILES: Final = "this process has too many open files: raise the hard limit (ulimit -H -n)"
+CA_HINT: Final = "Name the certificate of the server's CA with --cacert FILE."
+TLS_HINT: Final = "If this port uses TLS, pass --tls, and --cacert FILE for a private CA."
 FEW_FILES: Final = 100  # with more, the soft limit is raised: it is often 256 or 1,024
 MANY_FILES: Final = 10_240  # the most that macOS always grants
 READ_BYTES: Final = 1 << 16
@@ -40,21 +42,17 @@ class Unreachable(ToolError):
     """The server cannot be reached, or the connection ended; the text names the server."""
 
     def __init__(
-        self, address: Address, reason: str, access: Access | None = None, cause: ErrorCause | None = None
+        self,
+        address: Address,
+        reason: str,
+        access: Access | None = None,
+        cause: ErrorCause | None = None,
+        hint: str | None = None,
     ) -> None:
-        super().__init__(f"{address}: {reason}", cause)
+        super().__init__(f"{address}: {reason}", cause, hint)
         self.access = access  # of the connection, if it had been open
         self.address = address
         self.reason = reason
-
-
-def tls_hint(error: str, uses_tls: bool) -> str:
-    """The next step after an error that missing TLS options can cause; otherwise empty."""
-    if "certificate verify failed" in error and ("signed certificate" in error or "issuer" in error):
-        return "Name the certificate of the server's CA with --cacert FILE."
-    if not uses_tls and error.endswith(("closed by the server", "reset by peer")):
-        return "If this port uses TLS, pass --tls, and --cacert FILE for a private CA."
-    return ""
 
 
 def embedded_hint(address: Address) -> str:
@@ -88,6 +86,7 @@ class Channel:
         self.other_reads: set[bytes] = set()
         self.tunnel: Tunnel | None = None
         self.timeout_s = timeout_s
+        self.has_received = False
         self.socket = self.connect(timeout_s)
         try:
             self.wait_for_tunnel(timeout_s)
@@ -107,10 +106,17 @@ class Channel:
         try:
             return self.open_socket(timeout_s) if tls is None else self.open_tls(tls, timeout_s)
         except (OSError, UnicodeError) as error:
-            from gossamer.ops.common.socket_errors import connect_cause
+            raise self.connect_error(error) from None
 
-            reason = reason_of(error) + embedded_hint(self.address)
-            raise Unreachable(self.address, reason, cause=connect_cause(error, self.address.path)) from None
+    def connect_error(self, error: Exception) -> Unreachable:
+        """The error to raise after a failure to connect."""
+        from gossamer.ops.common.socket_errors import connect_cause
+
+        cause = connect_cause(error, self.address.path)
+        if advice := embedded_hint(self.address):
+            return Unreachable(self.address, reason_of(error) + advice, cause=cause, hint=NO_HINT)
+        hint = CA_HINT if cause is ErrorCause.UNKNOWN_CA else None
+        return Unreachable(self.address, reason_of(error), cause=cause, hint=hint)
 
     def open_socket(self, timeout_s: float) -> socket.socket:
         address = self.address
@@ -153,7 +159,9 @@ class Channel:
                         f"{reason_of(error)} during the TLS handshake; the server may not use TLS on this port "
                         "(--cacert and the other TLS options turn TLS on)"
                     )
-                    raise Unreachable(self.address, reason, cause=handshake_cause(error)) from None
+                    raise Unreachable(
+                        self.address, reason, cause=handshake_cause(error), hint=NO_HINT
+                    ) from None
                 if getattr(error, "verify_code", 0) not in NAME_MISMATCHES:
                     raise
             else:
@@ -220,6 +228,7 @@ class Channel:
             raise self.lost_by(error) from None
         if not data:
             raise self.lost("the connection was closed by the server", ErrorCause.CLOSED)
+        self.has_received = True
         return data
 
     def has_bytes(self, timeout_s: float) -> bool:
@@ -243,7 +252,8 @@ class Channel:
         self.close()
         if self.tunnel is not None and self.tunnel.last_error:
             reason, cause = self.tunnel.last_error, self.tunnel.cause
-        return Unreachable(self.address, reason, self.access, cause)
+        may_expect_tls = cause in DISCONNECTIONS and self.access.tls is None and not self.has_received
+        return Unreachable(self.address, reason, self.access, cause, TLS_HINT if may_expect_tls else None)
 
     def lost_by(self, error: OSError) -> Unreachable:
         """`lost`, after a socket or TLS error."""

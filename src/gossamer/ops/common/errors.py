@@ -1,13 +1,15 @@
 """The causes of the tools' errors, and the errors that end a tool's job with one line.
 
 A cause is set once, where the error arises: from the socket or TLS error (`socket_errors.py`), or from the server's
-reply (`refusals.py`). Code decides by the cause, never by the message.
+reply (`refusals.py`). An error that is raised `from` another, or `from None` while handling it, keeps its cause
+(`cause_of`). Code decides by the cause, never by the message.
 """
 
 from __future__ import annotations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
     from enum import StrEnum
     from typing import Final
 else:
@@ -27,7 +29,7 @@ else:
 
 
 class ErrorCause(StrEnum):
-    """Why a server cannot be used. Recordings store the values."""
+    """Why a server cannot be used, or a job cannot continue. Recordings store the values."""
 
     # The network
     REFUSED = "refused"
@@ -54,9 +56,12 @@ class ErrorCause(StrEnum):
     LOADING = "loading"
     PROTECTED = "protected"  # protected mode
     FULL = "full"  # it has `maxclients` clients
+    OUT_OF_MEMORY = "out-of-memory"
+    UNAVAILABLE = "unavailable"  # it lacks the command, or has disabled it
     ERROR_REPLY = "error-reply"  # any other error
 
     # This process
+    USAGE = "usage"  # the command line is wrong
     NOT_ALLOWED = "not-allowed"  # the address is not in `allowed-peers`
     OUT_OF_FILES = "out-of-files"
     NOT_CONNECTED = "not-connected"  # the first attempt to connect has not ended
@@ -88,18 +93,59 @@ SERVER_REPLIES: Final = frozenset(
         ErrorCause.LOADING,
         ErrorCause.PROTECTED,
         ErrorCause.FULL,
+        ErrorCause.OUT_OF_MEMORY,
+        ErrorCause.UNAVAILABLE,
         ErrorCause.ERROR_REPLY,
     }
 )
+NO_HINT: Final = ""
 
 
 class ToolError(Exception):
     """An error with a message for people, and a cause for code."""
 
-    def __init__(self, message: str = "", cause: ErrorCause | None = None, hint: str = "") -> None:
+    def __init__(self, message: str = "", cause: ErrorCause | None = None, hint: str | None = None) -> None:
         super().__init__(message)
         self.cause = cause  # None if no ErrorCause describes it
-        self.hint = hint  # the next step, if the usual one for its cause does not apply
+        self.hint = hint  # the next step; None: the usual one for its cause; NO_HINT: the message has it
+
+
+def wrapped_errors(error: BaseException | None) -> Iterator[BaseException]:
+    """An error, the one that it was raised `from` or in place of, and so on.
+
+    An error that merely occurs while another is handled, as in a cleanup, does not wrap that one.
+    """
+    seen: list[BaseException] = []
+    while error is not None and error not in seen:
+        yield error
+        seen.append(error)
+        error = (error.__cause__ or error.__context__) if error.__suppress_context__ else None
+
+
+def cause_of(error: BaseException | None) -> ErrorCause | None:
+    """The cause of an error, or else of the nearest one that it wraps."""
+    for each in wrapped_errors(error):
+        if isinstance(each, ToolError) and each.cause is not None:
+            return each.cause
+    return None
+
+
+def foremost_cause(causes: Iterable[ErrorCause | None]) -> ErrorCause | None:
+    """The cause that stands for several failures: that of the login or the permissions, or else a missing server."""
+    known = [cause for cause in causes if cause is not None]
+    for group in ({ErrorCause.LOGIN}, {ErrorCause.PERMISSION}, NO_LISTENER | NO_CONTACT):
+        for cause in known:
+            if cause in group:
+                return cause
+    return known[0] if known else None
+
+
+def hint_of(error: BaseException | None) -> str | None:
+    """The hint of an error, or else of the nearest one that it wraps."""
+    for each in wrapped_errors(error):
+        if isinstance(each, ToolError) and each.hint is not None:
+            return each.hint
+    return None
 
 
 class DataError(ToolError):

@@ -32,7 +32,9 @@ CAUSES_BY_CODE: Final = {
     b"BUSY": ErrorCause.BUSY,
     b"LOADING": ErrorCause.LOADING,
     b"DENIED": ErrorCause.PROTECTED,
+    b"OOM": ErrorCause.OUT_OF_MEMORY,
 }
+UNAVAILABLE: Final = re.compile(rb"(?i)unknown command|noperm|(not |dis)allowed|(not |un)supported|disabled")
 
 
 def reply_cause(message: bytes) -> ErrorCause:
@@ -41,7 +43,11 @@ def reply_cause(message: bytes) -> ErrorCause:
         return ErrorCause.FULL
     code = ERROR_CODE.match(message)
     assert code is not None
-    return CAUSES_BY_CODE.get(code[1], ErrorCause.ERROR_REPLY)
+    if code[1] in CAUSES_BY_CODE:
+        return CAUSES_BY_CODE[code[1]]
+    if UNAVAILABLE.search(without_quoted_arguments(message)) and is_denial(message):
+        return ErrorCause.UNAVAILABLE
+    return ErrorCause.ERROR_REPLY
 
 
 def is_login_error(message: bytes) -> bool:

@@ -17,6 +17,7 @@ from gossamer.ops.common.advice import CommandPrinter, printer_for
 from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.errors import NO_HINT, ErrorCause, ToolError
 from gossamer.ops.common.outcome import Outcome
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import STALL_S
@@ -25,24 +26,38 @@ ERROR_MARK: Final = "[ERR] "
 COLOURS: Final = (("[OK]", "32"), ("[ERR]", "31"), ("[WARNING]", "33"), ("***", "33"), (">>>", "1"))
 
 
-class Stop(Exception):
+class Stop(ToolError):
     """Ends the subcommand. The text, if there is one, is the error message.
 
     `cluster` prints it where redis-cli does: on standard output, unless `to_stderr` is set.
     """
 
-    def __init__(self, text: str = "", to_stderr: bool = False) -> None:
-        super().__init__(text)
+    def __init__(
+        self,
+        text: str = "",
+        to_stderr: bool = False,
+        cause: ErrorCause | None = None,
+        hint: str | None = None,
+    ) -> None:
+        super().__init__(text, cause, hint)
         self.to_stderr = to_stderr
+
+
+def without_error_marks(text: str) -> str:
+    """A message without the `[ERR]` before its lines, for JSON or for use within another message."""
+    return "\n".join(line.removeprefix(ERROR_MARK) for line in text.strip().split("\n"))
 
 
 @contextmanager
 def stop_on(*kinds: type[Exception], prefix: str = ERROR_MARK, suffix: str = "") -> Iterator[None]:
-    """Within this block, these errors end the subcommand with their text as its error message."""
+    """Within this block, these errors end the subcommand with their text as its error message.
+
+    A `suffix` gives the next step, in place of the usual hint.
+    """
     try:
         yield
     except kinds as error:
-        raise Stop(f"{prefix}{error}{suffix}") from None
+        raise Stop(f"{prefix}{error}{suffix}", hint=NO_HINT if suffix else None) from None
 
 
 @dataclass
@@ -85,13 +100,16 @@ class Session:
 
     def print_line(self, text: str = "") -> None:
         """Print a line."""
-        if text.startswith(ERROR_MARK):
-            self.options.outcome.record_error(text)
         colour = (
             next((code for mark, code in COLOURS if text.startswith(mark)), "") if self.is_coloured else ""
         )
         text = self.safe(text)
         self.output.write(f"\x1b[{colour}m{text}\x1b[0m\n" if colour else f"{text}\n")
+
+    def report_error(self, text: str) -> None:
+        """Print an `[ERR]` line, and keep it for the JSON document in case the subcommand fails."""
+        self.options.outcome.record_error(text)
+        self.print_line(f"{ERROR_MARK}{text}")
 
     def put(self, text: str) -> None:
         """Print a part of a line without delay."""
@@ -108,7 +126,7 @@ class Session:
 
     def print_error_for(self, error: Unreachable) -> None:
         text = f"Could not connect to {self.product} at {error.address}: {error.reason}"
-        self.options.outcome.record_error(text)
+        self.options.outcome.record_error(text, error)
         self.print_error(text)
 
     # -- prompts --------------------------------------------------------------------------------------------

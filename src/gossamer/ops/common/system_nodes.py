@@ -30,6 +30,7 @@ from gossamer.ops.common.discovery import (
     is_unrelated,
     listed_node,
 )
+from gossamer.ops.common.errors import ErrorCause, ToolError, cause_of, foremost_cause
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.replication import ReplicationStatus, status_of
@@ -104,7 +105,10 @@ class OpenSystem:
 
     system: System
     servers: list[InspectedServer] = field(default_factory=list)
-    absent: list[tuple[DiscoveredNode, str]] = field(default_factory=list)  # with the reason for each
+    absent: list[tuple[DiscoveredNode, str]] = field(
+        default_factory=list
+    )  # with the reason for each, only for display
+    causes: dict[Address, ErrorCause | None] = field(default_factory=dict)  # for each absent server
 
     def primaries(self) -> list[InspectedServer]:
         return [server for server in self.servers if server.is_primary]
@@ -113,11 +117,20 @@ class OpenSystem:
         found = address_named(address, [server.address for server in self.servers])
         return next((server for server in self.servers if server.address == found), None)
 
+    def add_absent(self, node: DiscoveredNode, problem: ToolError) -> None:
+        self.absent.append((node, str(problem)))
+        self.causes[node.address] = problem.cause
+
+    def is_unrelated(self, node: DiscoveredNode) -> bool:
+        """Whether a node is absent because an unrelated server answers at its address."""
+        return self.causes.get(node.address) is ErrorCause.OTHER_SERVER
+
     def refuse_absent(self) -> None:
         """Raise Stop if a server does not answer: for jobs that need every server."""
         if self.absent:
             lines = [f"[ERR] {node.address} does not answer: {reason}" for node, reason in self.absent]
-            raise Stop("\n".join(lines))
+            causes = (self.causes.get(node.address) for node, _ in self.absent)
+            raise Stop("\n".join(lines), cause=foremost_cause(causes))
 
 
 def address_named(wanted: Address, known: Sequence[Address]) -> Address | None:
@@ -149,31 +162,32 @@ def open_system(
     opened = OpenSystem(find_system(target, connect))
     connections: list[Connection] = []
 
-    def ask(node: DiscoveredNode) -> tuple[InspectedServer, ReplicationStatus] | str:
+    def ask(node: DiscoveredNode) -> tuple[InspectedServer, ReplicationStatus] | ToolError:
         """The server and its status, or why it is absent."""
         if node.has_timed_out:
-            return TIMED_OUT
+            return ToolError(TIMED_OUT, ErrorCause.TIMED_OUT)
         try:
             server = InspectedServer(node, connect(node.address, target.access))
             connections.append(server.connection)
             status = status_of(server, "replication")  # even a server that hangs accepts connections
             if node.node_id and listed_node(server.connection, node.node_id) is None:
-                return OTHER_SERVER
+                return ToolError(OTHER_SERVER, ErrorCause.OTHER_SERVER)
         except (Unreachable, Refused) as error:
-            return error.reason if isinstance(error, Unreachable | LoginRefused) else str(error)
+            reason = error.reason if isinstance(error, Unreachable | LoginRefused) else str(error)
+            return ToolError(reason, cause_of(error))
         return server, status
 
     nodes = [node for node in opened.system.nodes() if node.role == "primary" or not only_primaries]
     primary = ReplicationStatus(NO_INFO)  # outside a cluster there is one primary, the first node
     try:
         for node, answer in zip(nodes, in_parallel(ask, nodes, target.access), strict=True):
-            if isinstance(answer, str):
-                opened.absent.append((node, answer))
+            if isinstance(answer, ToolError):
+                opened.add_absent(node, answer)
                 continue
             server, status = answer
             primary = status if node is opened.system.shards[0].primary else primary
             if not node.node_id and is_unrelated(status, primary):
-                opened.absent.append((node, OTHER_SERVER))
+                opened.add_absent(node, ToolError(OTHER_SERVER, ErrorCause.OTHER_SERVER))
             else:
                 opened.servers.append(server)
         yield opened

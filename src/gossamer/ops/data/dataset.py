@@ -7,7 +7,7 @@ part is read as an RDB stream, whether it comes from a file, a backup, replicati
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
@@ -194,11 +194,15 @@ def label(db_index: int, key: bytes) -> bytes:
     return b"(db %d) %b" % (db_index, key) if db_index else key
 
 
-def loss_lines(losses: Losses) -> Iterator[str]:
-    """A line for each kind of loss, with its first keys. The descriptions are plural, so one key has no count."""
+def loss_lines(losses: Losses, wording: Mapping[str, str] | None = None) -> Iterator[str]:
+    """A line for each kind of loss, with its first keys. `wording` replaces the descriptions that it has.
+
+    The descriptions are plural, so one key has no count.
+    """
     for what, count in sorted(losses.counts.items()):
         examples = losses.examples[what]
-        head = what if count == 1 else f"{count} {what}"
+        description = (wording or {}).get(what, what)
+        head = description if count == 1 else f"{count} {description}"
         yield f"{head}: {', '.join(map(key_text, examples))}{' ...' if count > len(examples) else ''}"
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, text_of, unless_denied
+from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import counted_info_of
 from gossamer.ops.common.progress import Progress
@@ -265,7 +266,9 @@ class Destination:
                 await_replicas(self.router)
             self.router.settle()
         except FailoverInProgress as error:
-            raise DataError(f"{error}; the written keys may be lost, so run the command again") from None
+            raise DataError(
+                f"{error}; the written keys may be lost, so run the command again", hint=NO_HINT
+            ) from None
         after = InfoSnapshot(self.router)
         self.has_failed_over |= after.has_failed_over_since(self.before)
         return after

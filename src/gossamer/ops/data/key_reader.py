@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import text_of
-from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.refusals import is_denial, reply_cause
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, KeyTally, Name, key_text, label
@@ -195,4 +195,6 @@ class KeyReader:
             if error is None:
                 return [(each.db_index, each.key) for each in requests if each.replies[0] == answer]
         assert error is not None
-        raise DataError(f"cannot check which keys exist: {text_of(error.message)}")
+        raise DataError(
+            f"cannot check which keys exist: {text_of(error.message)}", reply_cause(error.message)
+        )

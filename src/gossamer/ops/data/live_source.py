@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import cached_property, partial
@@ -14,6 +13,7 @@ from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.commands import save_command
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
+from gossamer.ops.common.errors import ErrorCause, cause_of
 from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.refusals import lacks_quorum
@@ -45,7 +45,6 @@ from gossamer.ops.topology.system_ids import system_ids
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
 ATTEMPTS: Final = 3
-FORBIDDEN: Final = re.compile("(?i)unknown command|noperm|(not |dis)allowed|(not |un)supported|disabled")
 
 T = TypeVar("T")
 
@@ -54,7 +53,7 @@ def is_forbidden(error: Exception) -> bool:
     """Whether an error says that a command is denied or absent, rather than that it failed."""
     if isinstance(error, Refused | SnapshotRefused):
         return error.is_denial()
-    return FORBIDDEN.search(str(error)) is not None  # the reply is only in the message
+    return cause_of(error) in (ErrorCause.PERMISSION, ErrorCause.UNAVAILABLE)
 
 
 def is_without_quorum(error: Exception) -> bool:

@@ -15,17 +15,16 @@ newlines by which a loading replica shows that it is alive.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.errors import DISCONNECTIONS, TIMEOUTS, ToolError
 from gossamer.ops.common.inquiries import lacks_right
 from gossamer.ops.common.link_limits import Limit, LinkEvidence
-from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.refusals import is_denial, reply_cause
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Address
@@ -40,11 +39,11 @@ READ_BYTES: Final = 1 << 18
 KNOWN_VERSION: Final = "9.1.0"  # we announce this version, and Valkey sends no features that are newer
 
 
-class SnapshotRefused(Exception):
+class SnapshotRefused(ToolError):
     """The server refuses to give a snapshot; the text contains its reason. `reply` is its error, if it sent one."""
 
     def __init__(self, text: str, reply: bytes = b"") -> None:
-        super().__init__(text)
+        super().__init__(text, reply_cause(reply) if reply else None)
         self.reply = reply
 
     def is_denial(self) -> bool:
@@ -127,8 +126,8 @@ class ReplicaSnapshot:
             connection.send(["PSYNC", "?", "-1"])
             self.replication_id, self.offset = self.read_answer()
         except Unreachable as lost:
-            if re.search("closed by the server|reset by peer|Broken pipe", lost.reason):
-                raise ClosedOnRequest(lost.address, lost.reason) from None
+            if lost.cause in DISCONNECTIONS:
+                raise ClosedOnRequest(lost.address, lost.reason, cause=lost.cause) from None
             raise
         with cleanup_on_error(self.end_keepalives), self.receiving():
             if continues:  # otherwise the server closes the connection, and unread newlines would reset it
@@ -166,7 +165,7 @@ class ReplicaSnapshot:
                 yield
         except Unreachable as lost:
             self.end_keepalives()
-            limit = None if lost.reason.startswith(TIMED_OUT) else self.exceeded_limit()
+            limit = None if lost.cause in TIMEOUTS else self.exceeded_limit()
             if self.evidence.pause_s > PAUSE_S:
                 reason = f"{lost.reason} after a pause in reading its snapshot"
                 raise ReadTooSlowly(lost.address, reason, limit) from None

@@ -26,11 +26,11 @@ from gossamer.ops.common.client import (
     text_of,
 )
 from gossamer.ops.common.discovery import Connect, System, discover
-from gossamer.ops.common.errors import NeedsOperator
+from gossamer.ops.common.errors import ErrorCause, NeedsOperator, cause_of
 from gossamer.ops.common.link_limits import info_at
 from gossamer.ops.common.outages import lack_of_quorum
 from gossamer.ops.common.parallel import in_parallel
-from gossamer.ops.common.refusals import is_from_standby, lacks_quorum
+from gossamer.ops.common.refusals import is_from_standby, lacks_quorum, reply_cause
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.common.waiting import Counters, attempts
@@ -81,6 +81,7 @@ class Request:
     asked: Address | None = None  # where an ASK redirection points
     drops: int = 0
     problem: str = ""  # why it has to be sent again; empty once it was answered
+    cause: ErrorCause | None = None  # of `problem`
 
     def error(self) -> ErrorReply | None:
         return next((reply for reply in self.replies if isinstance(reply, ErrorReply)), None)
@@ -92,7 +93,7 @@ def unanswered(requests: Sequence[Request], is_repeatable: bool) -> list[Request
     for request in requests:
         has_started = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
         if request.drops >= DROPS_MAX or (has_started and not is_repeatable):
-            raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
+            raise Interrupted(f"key {key_text(request.key)}: {request.problem}", request.cause)
     return requests
 
 
@@ -360,7 +361,7 @@ class Router:
                 self.attempt(requests)
             if not (requests := unanswered(requests, is_repeatable)):
                 return
-        raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}")
+        raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}", requests[0].cause)
 
     def attempt(self, requests: Sequence[Request]) -> None:
         """Send each request once. Those for the same node keep their order."""
@@ -379,6 +380,7 @@ class Router:
         if link.loss is not None and (outage := lack_of_quorum(link.loss)):
             for request in requests:
                 request.replies, request.asked, request.problem = (), None, outage
+                request.cause = None
             return
         link.loss = None
         commands: list[Sequence[Word]] = []
@@ -397,6 +399,7 @@ class Router:
             link.loss = error
             for request in requests:
                 request.replies, request.asked, request.problem = (), None, str(error)
+                request.cause = cause_of(error)
                 request.drops += is_sent
             return
         replies = iter(answers)
@@ -413,6 +416,7 @@ class Router:
                 self.may_retry(link.address, refusal) or self.redirect(request, refusal, link.address)
             ):
                 request.problem = f"{link.address}: {text_of(refusal.message)}"
+                request.cause = reply_cause(refusal.message)
 
     def close(self) -> None:
         for link in self.links.values():

@@ -22,7 +22,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.ops.common.client import LargeArgument, Refused, Reply, Word, text_of
-from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.refusals import is_denial, reply_cause
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import absent_keys, already_held
 from gossamer.ops.data.dataset import DataError, KeyTally, key_text, label
@@ -394,7 +394,10 @@ class KeyWriter:
             self.on_full(entry)
         else:
             node = self.router.owner_of(entry.key)
-            raise DataError(f"{node} refuses key {key_text(entry.key)}: {text_of(error.message)}")
+            raise DataError(
+                f"{node} refuses key {key_text(entry.key)}: {text_of(error.message)}",
+                reply_cause(error.message),
+            )
         return True
 
     def stored(self, encoded: Encoded) -> None:

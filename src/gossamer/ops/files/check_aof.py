@@ -28,6 +28,7 @@ from gossamer.ops.files.aof_repair import (
 )
 from gossamer.ops.files.check_rdb import (
     CheckError,
+    UnreadableFile,
     checksum_text,
     damage_lines,
     open_file,
@@ -48,7 +49,7 @@ class Member:
     role: str  # "base", "incr", or "" for a file without a manifest
     path: str
     findings: AofFindings | None = None
-    missing: str = ""  # the reason if it cannot be read
+    missing: UnreadableFile | None = None
 
 
 @dataclass
@@ -185,8 +186,8 @@ def check(path: str, options: CheckAofOptions, progress: Progress) -> bool:
 def examine(member: Member, until_s: int, progress: Progress) -> None:
     try:
         file, size_bytes = open_file(member.path)
-    except CheckError as error:
-        member.missing = str(error)
+    except UnreadableFile as error:
+        member.missing = error
         return
     with file, progress.showing(os.path.basename(member.path), size_bytes):
         member.findings = AofScan(file, member.path, size_bytes, progress).run(now_ms(), until_s)
@@ -208,7 +209,7 @@ def is_last(data_set: DataSet, member: Member) -> bool:
 def member_document(member: Member) -> Document:
     document: Document = {"path": member.path, "role": member.role, "valid": not is_faulty(member)}
     if (findings := member.findings) is None:
-        return document | {"damage": {"kind": "missing", "reason": member.missing}}
+        return document | {"damage": {"kind": "missing", "reason": str(member.missing)}}
     fields = ("kind", "reason", "offset", "keep_bytes", "keep_commands", "lost_commands")
     return document | {
         "size_bytes": findings.size_bytes,

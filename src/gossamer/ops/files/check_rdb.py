@@ -34,16 +34,22 @@ class CheckError(Exception):
     """A check, repair or salvage cannot be done; the message is for the user."""
 
 
+class UnreadableFile(CheckError):
+    def __init__(self, path: str, reason: str) -> None:
+        super().__init__(f"cannot read {path}: {reason}")
+        self.reason = reason
+
+
 def open_file(path: str) -> tuple[BinaryIO, int]:
-    """Open a regular file without a buffer; also returns its size in bytes. Raises CheckError."""
+    """Open a regular file without a buffer; also returns its size in bytes. Raises UnreadableFile."""
     try:
         file: BinaryIO = open(path, "rb", buffering=0)
     except OSError as error:
-        raise CheckError(f"cannot read {path}: {error.strerror}") from error
+        raise UnreadableFile(path, error.strerror or str(error)) from error
     status = os.fstat(file.fileno())
     if not stat.S_ISREG(status.st_mode):
         file.close()
-        raise CheckError(f"cannot read {path}: not a regular file")
+        raise UnreadableFile(path, "not a regular file")
     return file, status.st_size
 
 

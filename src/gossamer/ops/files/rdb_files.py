@@ -35,7 +35,7 @@ from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
-from gossamer.ops.files.rdb_reading import Head, ToolError, read_source
+from gossamer.ops.files.rdb_reading import Head, RdbToolError, read_source
 from gossamer.rdb.analysis.escapes import backslashed
 from gossamer.rdb.analysis.key_records import RepeatedKeys
 from gossamer.rdb.format import (
@@ -89,11 +89,11 @@ class WriteOptions:
 
 
 def target_version(name: str) -> int:
-    """The RDB version for a server's name; `valkey-8.0` counts as valkey-8. Raises ToolError."""
+    """The RDB version for a server's name; `valkey-8.0` counts as valkey-8. Raises RdbToolError."""
     for each in (name, name.rpartition(".")[0]):
         if each in TARGETS:
             return TARGETS[each]
-    raise ToolError(f"no such server: {name}; known are {', '.join(TARGETS)}")
+    raise RdbToolError(f"no such server: {name}; known are {', '.join(TARGETS)}")
 
 
 class Transfer(Head):
@@ -141,7 +141,7 @@ class Transfer(Head):
             file.add_extras(self.extras, self.keeps_modules)
 
     def run(self, sources: Sequence[Source], options: WriteOptions) -> list[str]:
-        """Complete the files, and return the report. A loss raises ToolError unless it is accepted."""
+        """Complete the files, and return the report. A loss raises RdbToolError unless it is accepted."""
         for source in sources:
             read_source(source, self.converter, self, options.progress)
             self.is_first = False
@@ -152,7 +152,7 @@ class Transfer(Head):
         if not all(what.startswith(options.accepted) for what in losses.counts):
             drops_modules = not self.keeps_modules and (self.extras.modules or LOST_MODULE in losses.counts)
             advice = "--keep-modules carries the data of modules, " if drops_modules else ""
-            raise ToolError(
+            raise RdbToolError(
                 f"this would lose {'; '.join(loss_lines(losses))} ({advice}--allow-loss accepts it)"
             )
         for file in self.files:
@@ -182,12 +182,12 @@ def version_like(source: Source) -> int:
         while len(head) < 9 and (data := stream.read(9 - len(head))):
             head += data
     if len(head) < 9:
-        raise ToolError(f"{source.name}: not an RDB file")
+        raise RdbToolError(f"{source.name}: not an RDB file")
     if head.startswith(MAGIC_COMPRESSED):
         return VERSION_VALKEY_LAST_READ  # no older release compresses a file
     digits = head[-3:] if head.startswith(b"VALKEY") else head[-4:]
     if not digits.isdigit():
-        raise ToolError(f"{source.name}: not an RDB file")
+        raise RdbToolError(f"{source.name}: not an RDB file")
     if head.startswith(b"VALKEY"):
         return min(max(int(digits), VERSION_VALKEY), VERSION_VALKEY_LAST_READ)
     # A version above VERSION_LAST_READ is reported later, when the snapshot is read.
@@ -199,7 +199,7 @@ def known_version(sources: Sequence[Source], target: str) -> int:
     if target:
         return target_version(target)
     if any(source.size_bytes < 0 for source in sources):
-        raise ToolError(
+        raise RdbToolError(
             "this source can be read only once: name the server that will load the file with --to"
         )
     return common_version([version_like(source) for source in sources])
@@ -239,14 +239,14 @@ def equal_ranges(parts: int) -> list[Ranges]:
 
 
 def ranges_of_cluster(word: str, access: Access) -> list[Ranges]:
-    """The slots of each shard of a live cluster. Raises ToolError."""
+    """The slots of each shard of a live cluster. Raises RdbToolError."""
     try:
         target = parse_target(word, access)
         system = discover(target)
     except (TargetError, Unreachable, Refused) as error:
-        raise ToolError(str(error)) from None
+        raise RdbToolError(str(error)) from None
     if system.kind != "cluster":
-        raise ToolError(f"{word}: no cluster")
+        raise RdbToolError(f"{word}: no cluster")
     return [shard.primary.slots for shard in system.shards if shard.primary.slots]
 
 
@@ -271,7 +271,7 @@ def split(
             writer = owners[key_slot(key)]
             if writer is not None:
                 if len(sources) > 1 and not seen.add((database, key)):
-                    raise ToolError(
+                    raise RdbToolError(
                         f"key {key_text(key)} is in several snapshots; use gossamer rdb merge first"
                     )
                 counts[writer] += 1
@@ -304,14 +304,14 @@ def repeated_keys(sources: Sequence[Source], progress: Progress) -> dict[tuple[i
 def merge(sources: Sequence[Source], path: str, duplicates: str, options: WriteOptions) -> list[str]:
     """Write several snapshots into one file."""
     if any(source.size_bytes < 0 for source in sources):
-        raise ToolError(
+        raise RdbToolError(
             "merge reads each source twice, so it needs files; for a live system use gossamer restore SOURCE OUT.rdb"
         )
     version = known_version(sources, options.target)
     repeated = repeated_keys(sources, options.progress) if len(sources) > 1 else {}
     if repeated and duplicates == "refuse":
         example = backslashed(next(iter(repeated))[1][:60]).decode()
-        raise ToolError(
+        raise RdbToolError(
             f"{number_of(len(repeated), 'key is', 'keys are')} in several snapshots, such as {example}; "
             "--duplicates first or last chooses"
         )

@@ -25,7 +25,7 @@ from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
 from gossamer.rdb.transfer.entries import skip_value
 
 
-class ToolError(Exception):
+class RdbToolError(Exception):
     """The request cannot be done; the text says why."""
 
 
@@ -126,7 +126,7 @@ class OneDatabase(RawValueHandler):
 def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progress: Progress) -> None:
     """Pass a whole snapshot through a RawValueHandler.
 
-    Raises ToolError for damage, SourceError if reading fails.
+    Raises RdbToolError for damage, SourceError if reading fails.
     """
     if source.database >= 0:
         raw_handler = OneDatabase(raw_handler, head, source.database)
@@ -150,9 +150,9 @@ def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progre
                 head.extras.continued.add(os.fsencode(source.name))
             read(1)  # reach the end, where live and compressed sources make their own checks
         except UnsupportedError as error:
-            raise ToolError(f"{source.name}: {error.describe()}") from None
+            raise RdbToolError(f"{source.name}: {error.describe()}") from None
         except CorruptError as error:
-            raise ToolError(
+            raise RdbToolError(
                 f"{source.name}: damaged at offset {error.offset}: {error.reason} (see gossamer check-rdb)"
             ) from None
 

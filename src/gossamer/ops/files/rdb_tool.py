@@ -19,7 +19,7 @@ from gossamer.ops.data.dataset import loss_lines
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.snapshot_file import writing
 from gossamer.ops.data.sources import Source
-from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, measure_source, read_source
+from gossamer.ops.files.rdb_reading import Head, RdbToolError, Selection, measure_source, read_source
 from gossamer.ops.files.rdb_report import KEYS, report_lines, report_object, spelled_cell
 from gossamer.ops.files.rdb_summary import ReportRequest, summarize
 from gossamer.rdb.analysis.elements import ElementReader
@@ -174,7 +174,7 @@ def write_extras(text: ProtocolText, extras: Extras, request: TextRequest) -> No
             losses.add("function libraries", name)
     for line in loss_lines(losses):
         if is_whole and not request.allows_loss:
-            raise ToolError(f"commands cannot carry {line} (--allow-loss accepts it)")
+            raise RdbToolError(f"commands cannot carry {line} (--allow-loss accepts it)")
         print_error(f"left out: {line}")
 
 
@@ -197,7 +197,7 @@ def report(
             with WholeFile(page) as file:
                 file.write(page_of(found).encode())
         except OSError as error:
-            raise ToolError(f"{page}: {error.strerror}") from None
+            raise RdbToolError(f"{page}: {error.strerror}") from None
     if document is not None:
         document.update(report_object(found))
     else:

@@ -116,7 +116,8 @@ class AofCheck:
     def check(self, member: Member) -> bool:
         findings = member.findings
         if findings is None:
-            raise CheckError(f"Cannot open file {member.path}: {member.missing.rpartition(': ')[2]}")
+            assert member.missing is not None
+            raise CheckError(f"Cannot open file {member.path}: {member.missing.reason}")
         name = os.path.basename(member.path) if member.role else member.path
         title = f"{member.role.upper()} AOF {name}".lstrip()
         if findings.size_bytes == 0:

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.admin.member_copy import MemberCopy
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.session import Stop
+from gossamer.ops.common.session import Stop, without_error_marks
 from gossamer.ops.common.targets import LocationError
 from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, log
 from gossamer.ops.kubernetes.supervisor import Pod, write_private
@@ -41,7 +41,7 @@ def adopt_volume(release: Release, pod: Pod) -> None:
             remove_settings(directory)
             clone(copy)
     except (Stop, OSError) as error:
-        raise ReleaseError(f"cannot prepare this volume: {str(error).removeprefix('[ERR] ')}") from None
+        raise ReleaseError(f"cannot prepare this volume: {without_error_marks(str(error))}") from None
     try:
         write_private(owner, pod.name)
     except OSError as error:  # a full volume must not keep the server from starting

@@ -150,7 +150,7 @@ def apply_users(connection: Connection, applied: Users, wanted: Users) -> str:
             try:
                 connection.call("ACL", "SETUSER", name, "reset", *rules)
             except Refused as error:
-                if "ACL SETUSER" not in str(error):
+                if b"ACL SETUSER" not in error.error.message:
                     raise
                 problem = f"the user {name} is not updated: {error}"
                 continue

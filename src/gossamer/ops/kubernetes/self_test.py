@@ -69,7 +69,7 @@ def check_rules(connection: Connection, name: str, rules: str) -> None:
     try:
         connection.call("ACL", "SETUSER", model, "reset", *rule_words(rules), "off")
     except Refused as error:
-        if "ACL SETUSER" not in str(error):
+        if b"ACL SETUSER" not in error.error.message:
             raise
         raise ReleaseError(f"the rules of the user {name} are not valid: {error}") from None
     try:

@@ -13,8 +13,9 @@ import itertools
 import sys
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import Unreachable, reason_of, tls_hint
+from gossamer.ops.common.channel import Unreachable, reason_of
 from gossamer.ops.common.console import printable
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
 from gossamer.ops.common.light_dataclasses import dataclass, field, replace
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted
@@ -157,14 +158,13 @@ class Shell:
 
     def lost(self, error: Unreachable) -> Failed:
         self.close()
-        closed = error.reason == "the connection was closed by the server"
+        closed = error.cause is ErrorCause.CLOSED
         return Failed(
             f"Error: {'Server closed the connection' if closed else error.reason}{self.hint_for(error)}"
         )
 
     def hint_for(self, error: Unreachable) -> str:
-        hint = tls_hint(error.reason, self.access.tls is not None)
-        return f"\n{hint}" if hint and self.options.gives_hints and not self.has_reply else ""
+        return f"\n{error.hint}" if error.hint and self.options.gives_hints and not self.has_reply else ""
 
     def hint_at_host(self, reply: Reply) -> None:
         """`gossamer cli myhost ping` sends the command `myhost` to the default target."""

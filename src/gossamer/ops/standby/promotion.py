@@ -9,6 +9,7 @@ from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
 from gossamer.ops.data.dataset import PrintLine
@@ -212,7 +213,9 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
     for address, node in old.protection.protect(old.nodes()).items():
         if node.is_protected is None and address in old.router.addresses:
             raise PairError(
-                f"{address} may still accept writes ({node.problem}); run the same command again", node.cause
+                f"{address} may still accept writes ({node.problem}); run the same command again",
+                node.cause,
+                NO_HINT,
             )
         if node.is_protected is False:
             print_line(f"warning: {address} still accepts writes, which will be lost: {node.problem}")

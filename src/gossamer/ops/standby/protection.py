@@ -184,7 +184,7 @@ class WriteProtection:
             is_protected = False
             with unless_denied():
                 is_protected = bool(node.inspect(node.acl.read()).is_protected)
-            return NodeProtection(is_protected, f"{error.text}: {DENIED}")
+            return NodeProtection(is_protected, f"{error.text}: {DENIED}", cause=error.cause)
 
     def drop(self, address: Address) -> None:
         if node := self.nodes.pop(address, None):

@@ -40,7 +40,7 @@ class ServerProtection:
         try:
             close_clients(self.connection, applications(self.connection))
         except Refused as error:
-            return NodeProtection(None, error.text)
+            return NodeProtection(None, error.text, cause=error.cause)
         return NodeProtection(None)
 
     def inspect(self, reading: Reading) -> NodeProtection:

@@ -26,6 +26,7 @@ from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import GrowingPool, in_parallel
+from gossamer.ops.common.refusals import reply_cause
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address
@@ -148,7 +149,9 @@ def create_backlog(link: RouterLink) -> None:
             if info_of(link, "replication").get("repl_backlog_active") != "0":
                 return
             if connection.has_bytes(ROUND_S) and (line := next_line(connection)[0]).startswith(b"-"):
-                raise DataError(f"{link.address} refuses replication: {line[1:].decode('latin-1')}")
+                raise DataError(
+                    f"{link.address} refuses replication: {line[1:].decode('latin-1')}", reply_cause(line[1:])
+                )
     raise DataError(f"{link.address} does not begin a replication backlog")
 
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
+from gossamer.ops.common.errors import TLS_FAILURES, ErrorCause
 from gossamer.ops.stores.retries import TemporaryFailure
 
 STATUS: Final = re.compile(r"status code: (\d{3})([A-Za-z ]*)")
@@ -19,19 +20,26 @@ TEMPORARY_CODES: Final = ("RequestTimeout", "SlowDown", "InternalError", "Condit
 # The library repeats a request with its first signature, so after a long wait a new request may still succeed.
 STALE_CODES: Final = ("ExpiredToken", "RequestTimeTooSkewed", "AuthenticationFailed")
 CREDENTIAL_REQUEST: Final = re.compile(r"/latest/api/token|/computeMetadata/v1/|/metadata/identity/")
-NETWORK_CAUSES: Final = (  # (pattern, explanation); the first pattern found in the causes applies
-    ("dns error", "the host name cannot be resolved"),
-    ("ConnectionRefused", "connection refused"),
-    ("InvalidCertificate", "its TLS certificate is not accepted"),
-    ("InvalidMessage", "it does not speak TLS"),
-    ("Unreachable", "no route to the host"),
-    ("kind: Timeout|TimedOut", "no answer in time"),
-    ("kind: Connect", "cannot connect"),
-    ("kind: (Request|Interrupted|Body)|hyper::Error", "the connection was lost"),
+NETWORK_CAUSES: Final = (  # (pattern, explanation, cause); the first pattern found in the library's causes applies
+    ("dns error", "the host name cannot be resolved", ErrorCause.UNKNOWN_HOST),
+    ("ConnectionRefused", "connection refused", ErrorCause.REFUSED),
+    ("InvalidCertificate", "its TLS certificate is not accepted", ErrorCause.CERTIFICATE_REJECTED),
+    ("InvalidMessage", "it does not speak TLS", ErrorCause.TLS),
+    ("Unreachable", "no route to the host", ErrorCause.NO_ROUTE),
+    ("kind: Timeout|TimedOut", "no answer in time", ErrorCause.TIMED_OUT),
+    ("kind: Connect", "cannot connect", None),
+    ("kind: (Request|Interrupted|Body)|hyper::Error", "the connection was lost", ErrorCause.RESET),
 )
 BODY_MAX: Final = 200
 
 T = TypeVar("T")
+
+
+class Explanation(NamedTuple):
+    reason: str  # one line, without URL signatures
+    is_temporary: bool
+    cause: ErrorCause | None = None
+    status: int = 0  # of the HTTP reply, if there was one
 
 
 def element(name: str, text: str) -> str:
@@ -39,8 +47,8 @@ def element(name: str, text: str) -> str:
     return " ".join(html.unescape(found[1]).split()) if found else ""
 
 
-def explained(error: Exception) -> tuple[str, bool]:
-    """One line that gives the cause, and whether it is temporary. URL signatures are removed."""
+def explained(error: Exception) -> Explanation:
+    """What an error of the library means."""
     text, _, causes = str(error).partition("\n\nDebug source:")
     host = found[1] if (found := re.search(r" (https?://[^/\s]+)", text)) else ""
     code = element("Code", text)
@@ -49,15 +57,16 @@ def explained(error: Exception) -> tuple[str, bool]:
         reason = f"{code}: {element('Message', text)}".rstrip(": ") if code else body
         is_temporary = status[1] in TEMPORARY_STATUSES or code in TEMPORARY_CODES
         is_temporary |= code in STALE_CODES and bool(re.search(r"after \d+ retries", text))
-        return f"{reason} (HTTP {status[1]}{status[2].rstrip()})".lstrip(), is_temporary
-    for pattern, reason in NETWORK_CAUSES if "HTTP error" in text else ():
+        reason = f"{reason} (HTTP {status[1]}{status[2].rstrip()})".lstrip()
+        return Explanation(reason, is_temporary, status=int(status[1]))
+    for pattern, reason, cause in NETWORK_CAUSES if "HTTP error" in text else ():
         if re.search(pattern, causes):
             if CREDENTIAL_REQUEST.search(text):
-                return f"no credentials are set, and {host} gives none: {reason}", True
-            return f"{host}: {reason}" if host else reason, "TLS" not in reason
+                return Explanation(f"no credentials are set, and {host} gives none: {reason}", True)
+            return Explanation(f"{host}: {reason}" if host else reason, cause not in TLS_FAILURES, cause)
     if code:  # S3 may report the failure of a multipart upload with status 200
-        return f"{code}: {element('Message', text)}", code in TEMPORARY_CODES
-    return re.sub(r"\?\S+", "", text.strip().partition("\n")[0]) or type(error).__name__, False
+        return Explanation(f"{code}: {element('Message', text)}", code in TEMPORARY_CODES)
+    return Explanation(re.sub(r"\?\S+", "", text.strip().partition("\n")[0]) or type(error).__name__, False)
 
 
 def translated(call: Callable[[], T]) -> T:
@@ -69,8 +78,8 @@ def translated(call: Callable[[], T]) -> T:
 
         if not isinstance(error, (BaseError, FileNotFoundError)):
             raise
-        reason, is_temporary = explained(error)
+        reason, is_temporary, cause, status = explained(error)
         if is_temporary:
             is_connected = "kind: Connect," not in str(error) and not CREDENTIAL_REQUEST.search(str(error))
-            raise TemporaryFailure(reason, is_connected) from None
+            raise TemporaryFailure(reason, is_connected, cause, status) from None
         raise type(error)(reason) from None

@@ -348,7 +348,7 @@ class UploadAttempt:
             )
         except TemporaryFailure as error:
             # After any other failure the library has used up the retry period.
-            may_restart = self.retries.period_s and re.search(r"\(HTTP 40[039]\b", str(error))
+            may_restart = self.retries.period_s and error.status in (400, 403, 409)
             self.problem = (
                 error if may_restart else OSError(f"the upload failed, and its parts may remain: {error}")
             )

@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from typing import Final, TypeVar
 
 from gossamer.ops.common.console import print_error
+from gossamer.ops.common.errors import ErrorCause, ToolError
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
 
@@ -33,11 +34,14 @@ REACHED: Final[set[str]] = set()  # the stores that have answered; a job may ope
 T = TypeVar("T")
 
 
-class TemporaryFailure(Exception):
+class TemporaryFailure(ToolError):
     """The request may succeed later. It may or may not have been carried out."""
 
-    def __init__(self, reason: str, is_connected: bool = True) -> None:
-        super().__init__(reason)
+    def __init__(
+        self, reason: str, is_connected: bool = True, cause: ErrorCause | None = None, status: int = 0
+    ) -> None:
+        super().__init__(reason, cause)
+        self.status = status  # of the HTTP reply, if there was one
         self.is_connected = is_connected
 
 

@@ -18,7 +18,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
-from gossamer.ops.common.errors import NeedsOperator
+from gossamer.ops.common.errors import ErrorCause, NeedsOperator
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
@@ -38,6 +38,7 @@ class OtherSystem(Unreachable):
             address,
             "it is not part of the system that this command began with, or has restarted with other data; "
             "if it is the right server, start the command again",
+            cause=ErrorCause.OTHER_SERVER,
         )
 
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
+from gossamer.ops.backup.restore_source import FIELDS_EXPIRED, WITH_EXPIRED_FIELDS
 from gossamer.ops.data.dataset import KeyTally, loss_lines
 from gossamer.ops.data.writer import LOST_EXISTING
 from gossamer.rdb.transfer.conversion import Losses
 
 SKIPPED: Final = "skipped, because they exist with another value"
-FLAG_ADVICE: Final = re.compile(r" \(--[^()]*\)")
 
 
 def problem_lines(tally: KeyTally, existing: str = SKIPPED) -> list[str]:
@@ -19,9 +18,5 @@ def problem_lines(tally: KeyTally, existing: str = SKIPPED) -> list[str]:
 
 
 def page_lines(losses: Losses, existing: str = SKIPPED) -> list[str]:
-    lines = []
-    for what, line in zip(sorted(losses.counts), loss_lines(losses), strict=True):
-        text = existing if what == LOST_EXISTING else FLAG_ADVICE.sub("", what)
-        worded = line.replace(what, text, 1)
-        lines.append(worded[:1].upper() + worded[1:])
-    return lines
+    wording = {LOST_EXISTING: existing, FIELDS_EXPIRED: WITH_EXPIRED_FIELDS}
+    return [line[:1].upper() + line[1:] for line in loss_lines(losses, wording)]
