@@ -6,9 +6,6 @@ test_every_subcommand.py adds dry runs, unanswered questions and Ctrl-C, on the 
 import io
 import itertools
 import json
-import re
-import shlex
-from collections import defaultdict
 from pathlib import Path
 from unittest import mock
 
@@ -21,7 +18,7 @@ from support.servers import ServerProcess
 from support.tools.data_path import at
 from support.tools.manager import run_json, run_tool
 from support.tools.standby_pairs import follow
-from support.tools.tool_runs import READING, WRITING
+from support.tools.tool_runs import words_of
 
 pytest.importorskip("zstandard", reason="zstandard is not installed")
 
@@ -35,22 +32,6 @@ PATIENT = ("standby run", "cluster join")  # these log the problem, and wait for
 def _own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-
-
-def words_of(name, address):
-    """The subcommand's line from the tables, with one address for all its servers."""
-    line = next(
-        line
-        for line in READING + WRITING
-        if line.startswith(f"{name} ") and line.split()[len(name.split())][0] in "{<-"
-    )
-    Path("group.conf").touch()
-    values = defaultdict(
-        lambda: address, group_file="group.conf", last_id="a" * 40, dead_id="b" * 40, restart="true"
-    )
-    if name != "restore":
-        values["store"] = "store"
-    return shlex.split(re.sub("[<>]", "", line).removeprefix(name).format_map(values))
 
 
 def test_every_subcommand_has_the_common_options():

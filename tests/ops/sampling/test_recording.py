@@ -1,5 +1,6 @@
 """What is recorded comes back: the same samples, and from them the same readings."""
 
+import json
 import threading
 from pathlib import Path
 
@@ -113,3 +114,41 @@ def test_a_time_of_day_is_the_first_one_after_the_beginning() -> None:
     assert moment("22:00:30", begin) - begin == 30
     with pytest.raises(ValueError):
         moment("soon", begin)
+
+
+@pytest.mark.parametrize(
+    ("problem", "cause"),
+    [
+        ("Connection refused", ErrorCause.REFUSED),
+        ("No connection could be made because the target machine actively refused it", ErrorCause.REFUSED),
+        ("no answer in time at 10.0.0.5; Connection refused at ::1", ErrorCause.TIMED_OUT),
+        (
+            "no answer in time during the TLS handshake; the server may not use TLS",
+            ErrorCause.HANDSHAKE_TIMED_OUT,
+        ),
+        ("Name or service not known", ErrorCause.UNKNOWN_HOST),
+        ("No route to host", ErrorCause.NO_ROUTE),
+        ("the connection was closed by the server", ErrorCause.CLOSED),
+        ("TLS: certificate verify failed: certificate has expired", ErrorCause.SERVER_CERTIFICATE_EXPIRED),
+        ("TLS: sslv3 alert certificate expired", ErrorCause.CLIENT_CERTIFICATE_EXPIRED),
+        ("login refused: WRONGPASS invalid username-password pair", ErrorCause.LOGIN),
+        ("BUSY Redis is busy running a script.", ErrorCause.BUSY),
+        ("ERR max number of clients reached", ErrorCause.FULL),
+        ("no connection yet", ErrorCause.NOT_CONNECTED),
+        ("not a reply: bad type", None),
+    ],
+)
+def test_a_recording_of_an_earlier_release_gives_the_cause_of_its_sentence(tmp_path, problem, cause):
+    node = {"address": "a:1", "problem": problem, "fields": {}}
+    (tmp_path / "a").write_text(json.dumps({"at": 1, "systems": [], "nodes": [node], "full": True}))
+    [sample] = read_recording(tmp_path / "a")
+    assert sample.nodes[0].cause is cause
+
+
+@pytest.mark.parametrize("cause", [None, ErrorCause.TUNNEL])
+def test_a_recorded_cause_counts_whatever_the_sentence_says(tmp_path, cause):
+    recorder = Recorder(tmp_path / "a")
+    recorder.write(Sample(1, [], [NodeSample("a:1", problem="Connection refused", cause=cause)]))
+    recorder.close()
+    [sample] = read_recording(tmp_path / "a")
+    assert sample.nodes[0].cause is cause

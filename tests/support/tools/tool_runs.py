@@ -5,9 +5,11 @@ code of the tools.
 """
 
 import os
+import re
 import shlex
 import shutil
 import socket
+from collections import defaultdict
 from contextlib import ExitStack
 from functools import cached_property
 from pathlib import Path
@@ -366,3 +368,19 @@ class Stage(ExitStack):
     @property
     def script(self):
         return self.file("set.lua", b"return redis.call('SET', 'new', 1)")
+
+
+def words_of(name, address):
+    """The subcommand's line from the tables, with one address for all its servers."""
+    line = next(
+        line
+        for line in READING + WRITING
+        if line.startswith(f"{name} ") and line.split()[len(name.split())][0] in "{<-"
+    )
+    Path("group.conf").touch()
+    values = defaultdict(
+        lambda: address, group_file="group.conf", last_id="a" * 40, dead_id="b" * 40, restart="true"
+    )
+    if name != "restore":
+        values["store"] = "store"
+    return shlex.split(re.sub("[<>]", "", line).removeprefix(name).format_map(values))

@@ -154,7 +154,8 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
     for member in view.primaries():
         if fenced := member.fenced_slots():
             findings.error(
-                f"Node {member} has {number_of(fenced, 'slot')} in an unfinished handover.", "[WARNING]"
+                f"Node {member} has {number_of(fenced, 'slot')} in an unfinished handover.",
+                is_shown_as_warning=True,
             )
     if open_slots := view.open_slots():
         findings.error(
