@@ -6,6 +6,7 @@ import pytest
 
 from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.targets import Address, parse_target
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.sampling.cluster_views import FIELD, ClusterView, Peer
 from gossamer.ops.sampling.followed import NOT_CONNECTED, Answer, FollowedSystem
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL
@@ -175,7 +176,8 @@ def test_a_member_that_has_just_started_is_not_cut_off_and_none_that_runs_is_to_
         return node(), lonely if second else down("b:1", REPLICA), node("c:1", REPLICA, **LINKED)
 
     _, started, later = map(problems, readings_of(nodes))
-    assert "quorum-isolated" not in started and "All members answer" in later["quorum-isolated"].remedy()
+    assert "quorum-isolated" not in started
+    assert [step.action for step in later["quorum-isolated"].steps] == [Task("open-firewall")]
 
 
 def test_a_replica_that_has_logged_in_again_leaves_no_stranger_behind():

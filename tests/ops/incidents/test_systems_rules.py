@@ -4,8 +4,10 @@ import json
 
 import pytest
 
+from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.discovery import System, parse_nodes, shards_of
 from gossamer.ops.common.targets import Address, parse_target
+from gossamer.ops.diagnosis.actions import Start, Stop
 from gossamer.ops.diagnosis.registry import KINDS
 from gossamer.ops.sampling.followed import Answer, FollowedSystem
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL, Sample
@@ -73,6 +75,25 @@ def test_a_member_that_cannot_forward_its_clients_says_why():
     member = {"group_state": "following", "quorum_state": "follower", "quorum_problem": problem}
     alert = problems(lambda _: [node(), node("b:1", REPLICA, **LINKED, **member)])["quorum-isolated"]
     assert "forward" in alert.text and "max number of clients" in alert.why
+
+
+def test_the_steps_for_a_conflict_of_data_follow_from_its_code():
+    member = {
+        "group_state": "seeking",
+        "group_node0": "address=a:1,state=leading,listed=1",
+        "group_node1": "address=b:1,state=seeking,listed=1",
+        "quorum_state": "follower",
+        "quorum_problem": "any words",
+        "quorum_problem_code": "group-exists",
+        "quorum_problem_servers": "a:1",
+    }
+    finding = problems(lambda _: [node(), node("b:1", REPLICA, **LINKED, **member)])["quorum-isolated"]
+    *_, join, stop, start = finding.steps
+    assert join.action == cli_command("b:1", "REPLICAOF", "a", 1)
+    assert stop.is_alternative and stop.action == Stop(("a:1",))
+    assert (
+        start.action == Start(("a:1",), is_empty=True) and start.condition.name == "stopped" and start.loses
+    )
 
 
 @pytest.mark.parametrize(("cpu_share", "is_reported"), [(0.95, True), (0.2, False)])

@@ -209,7 +209,7 @@ def removal_of(
     if ids := [view.primary_id for view in map(cluster_view, replicas) if view and view.primary_id]:
         loses = "the keys of those replicas" if replicas_have_keys else ""
         return (
-            "Remove it, so that its replicas get another primary",
+            "Remove it, which gives its replicas another primary",
             tool_command("cluster del-node", seed, ids[0]),
             loses,
         )
