@@ -24,7 +24,8 @@ CLOSED = "Client id=5 addr=10.0.0.7:9 flags=P omem=200 cmd=subscribe closed for 
 
 def logged(fields, *lines, age_s=1, fault=""):
     facts = HostFacts([LogLine(START - age_s, each) for each in lines], fault)
-    (alert,) = examined(fields, hosts={"a:1": facts}, is_collected=True).incidents or [None]
+    incidents = examined(fields, hosts={"a:1": facts}, is_collected=True).incidents
+    (alert,) = [each for each in incidents if each.kind != "restarted"] or [None]
     return alert
 
 

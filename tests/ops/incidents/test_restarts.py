@@ -134,3 +134,11 @@ def test_the_request_that_has_exceeded_the_query_buffer_is_not_quoted(product):
             client.call("SET", SECRET, SECRET * MB)
         server.wait_for_log("max query buffer")
         assert "127.0.0.1:" in doctor(address_of(server))[1]["query-limit"]["who"]
+
+
+def test_the_error_of_a_failed_save_is_quoted(product):
+    with ServerProcess(product, DEFAULT_SAVES) as server:
+        (server.directory / "dump.rdb").mkdir()
+        server.call("BGSAVE")
+        server.wait_for_info(rdb_last_bgsave_status="err")
+        assert 'Is a directory"' in doctor(address_of(server))[1]["persistence"]["why"]

@@ -36,7 +36,7 @@ WRITE_FAILURE: Final = (
 HANDSHAKE_FAILURE: Final = "Error accepting a client connection"
 CLOSINGS: Final = {
     "output-limit": "Client .*overcoming of output buffer limits",
-    "query-limit": "Closing client that reached max query buffer length",
+    "query-limit": "(Client .*)?Closing client that reached max query buffer length",
     "evicted-clients": "Evicting client",
 }
 # The course of a process, for `logged_runs.py`.
