@@ -56,7 +56,9 @@ def test_a_disconnection_is_an_incident_while_it_is_recent_and_can_recur():
     assert alert.severity == "warning" and "subscriber 10.0.0.7:9" in alert.who
     assert logged(fields(900), CLOSED).severity == "notice"
     assert not logged(fields(100), CLOSED, age_s=3600)
-    assert logged({OVERFLOWS: 1, "uptime_in_seconds": 9}).severity == "warning"
+    started = {OVERFLOWS: 1, "uptime_in_seconds": 9}
+    found = {each.kind: each.severity for each in examined(started, is_collected=True).incidents}
+    assert found["output-limit"] == "warning" and "output-limit" not in alerts(started)
 
 
 def test_the_log_shows_a_disconnection_that_the_server_does_not_count():
