@@ -131,6 +131,8 @@ UNFINISHED = surveyed(unfinished=["list"])
         (UNFINISHED | calls("brpop", 900), ["warning"]),
         (UNFINISHED | calls("rpop", 900), ["notice"]),  # each may have taken many items
         (UNFINISHED | calls("rpop", 900) | {"db0_distrib_lists_items": "2=1,4K=1"}, ["warning"]),
+        (UNFINISHED | calls("ltrim", 60) | {"db0_distrib_lists_items": "4K=1"}, []),
+        (UNFINISHED | calls("ltrim", 2) | {"db0_distrib_lists_items": "4K=1"}, ["notice"]),
         (UNFINISHED | {"db0_distrib_lists_items": "2=900,512=1"}, []),
         (surveyed(unfinished=["list"], keys=[key_survey.Key(0, "cart:1", "list", 99, False, 3)]), []),
         (surveyed(), []),  # a complete search has disproved the counters

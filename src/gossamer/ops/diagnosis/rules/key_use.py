@@ -37,6 +37,7 @@ SIZE_HISTOGRAM: Final = re.compile(r"db\d+_distrib_(\w+)")  # a field of INFO ke
 THOUSANDS: Final = re.compile(r"[KMG]=[1-9]")  # a class of such a histogram, as in `32K=1`
 USED_S: Final = 60
 LONG: Final = 1000  # items that wait
+TRIMMED_SHARE: Final = 0.01  # of the pushes; a client may cap its list only now and then
 MANY_PENDING: Final = 100
 LATE_S: Final = 5
 STUCK_S: Final = 300
@@ -127,7 +128,9 @@ def has_unnamed_backlog(server: Server) -> bool:
     """Whether the counters show a stalled queue, and nothing shows a harmless reason for pushes without pops."""
     if not is_filling(server) or server.successes(*POPS, *BULK_TAKES) or server.number("blocked_clients"):
         return False
-    if server.successes(*EXPIRES) * 2 >= server.successes(*PUSHES):
+    are_expiring = server.successes(*EXPIRES) * 2 >= server.successes(*PUSHES)
+    are_trimmed_or_read = server.total("ltrim", "lrange") >= server.total(*PUSHES) * TRIMMED_SHARE
+    if are_expiring or are_trimmed_or_read:
         return False
     if any(key.type == "list" and key.idle_s <= USED_S for key in survey_of(server.node).keys):
         return False
@@ -148,10 +151,10 @@ def has_long_list(server: Server) -> bool | None:
 
 
 def unnamed_queue_finding(server: Server) -> Finding:
-    """Report the counters. It is only a notice if the items may have been taken in bulk before this run."""
+    """Report the counters. It is only a notice if the list may be capped, or may have been emptied in bulk."""
     is_long = has_long_list(server) or not server.total(*BULK_TAKES)
     return server.finding(
-        WARNING if is_long else NOTICE,
+        WARNING if is_long and not server.total("ltrim") else NOTICE,
         QUEUE,
         "Clients push to lists, and none takes items from them",
         f"{list_traffic(server)} Since its start, the server has counted {server.total(*PUSHES)} and "
