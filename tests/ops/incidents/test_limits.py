@@ -311,12 +311,14 @@ def test_a_disconnection_shortly_before_the_run_is_reported():
         assert findings(scene)["query-limit"]["since"]
 
 
-def test_keys_are_read_only_for_a_symptom_and_with_the_right():
+def test_keys_are_read_only_for_a_symptom_and_with_the_right(tmp_path):
     with Scene(REDIS) as scene:
         scene.do("SETRANGE", "report", 4 * MB, "x")
         report(scene, lambda: scene.app.pipeline([["RPUSH", "jobs", 1], ["LPOP", "jobs"]]))
         scene.do("ACL", "SETUSER", "ops", "on", ">secret", "+@all")
-        scene.arguments += ["--user", "ops", "--pass", "secret"]
+        (tmp_path / "password").write_text("secret")
+        (tmp_path / "password").chmod(0o600)
+        scene.arguments += ["--user", "ops", "--password-file", str(tmp_path / "password")]
         at_the_limit(scene)
         document = report(scene)
         assert "this user needs ~*" in str(document["unchecked"])

@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.rules.key_use import LONG, MANY_PENDING, consume, is_consuming, is_queue, shown
+from gossamer.ops.diagnosis.rules.consumer_groups import MANY_PENDING
+from gossamer.ops.diagnosis.rules.queues import LONG, consumer_step, is_consuming, is_queue, survey_name
 from gossamer.ops.diagnosis.server_view import Server, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.diagnosis.window import part_of
@@ -68,7 +69,7 @@ def memory_users(server: Server) -> Iterator[MemoryUser]:
 
 
 def large_prefix(server: Server, prefix: Prefix) -> MemoryUser:
-    name, verb = shown(prefix.name, prefix.database), "takes" if prefix.keys == 1 else "take"
+    name, verb = survey_name(prefix.name, prefix.database), "takes" if prefix.keys == 1 else "take"
     text = f"About {number_of(prefix.keys, 'key')} {name} {verb} {size_text(prefix.size)}"
     evicts_all = (server.node.info.get("maxmemory_policy") or "").startswith("allkeys")
     if evicts_all or prefix.without_ttl * 2 < prefix.keys:
@@ -100,7 +101,7 @@ def unnamed_strings(server: Server, named_bytes: int) -> Iterator[MemoryUser]:
 
 
 def large_key(server: Server, key: Key) -> MemoryUser:
-    name = shown(key.name, key.database)
+    name = survey_name(key.name, key.database)
     text = f"The {key.type} {name} takes {size_text(key.size)}" + (
         f", with {number_of(key.length, 'item')}." if key.length else "."
     )
@@ -113,16 +114,16 @@ def large_key(server: Server, key: Key) -> MemoryUser:
     groups = [each for each in survey_of(server.node).groups if each[:2] == key[:2]]
     if is_queue(server, key):
         text += " Its consumers do not keep up." if is_consuming(server) else " No client consumes it."
-        step = consume(name)
+        step = consumer_step(name)
     elif behind := next(
         (each for each in groups if each.pending >= MANY_PENDING or each.unread >= LONG), None
     ):
         text += (
-            f" Its group {shown(behind.name)} has {behind.pending} pending and "
+            f" Its group {survey_name(behind.name)} has {behind.pending} pending and "
             f"{number_of(behind.unread, 'unread entry', 'unread entries')}."
         )
         step = Step(
-            f"Make the group {shown(behind.name)} process and XACK its entries before {name} is trimmed",
+            f"Make the group {survey_name(behind.name)} process and XACK its entries before {name} is trimmed",
             Task("acknowledge-entries"),
         )
     elif key.type == "stream":

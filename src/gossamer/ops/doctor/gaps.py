@@ -16,9 +16,10 @@ from gossamer.ops.diagnosis.finding import NOTICE
 from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.past_losses import FLUSHED
 from gossamer.ops.diagnosis.rules.clients import POOL_TIMEOUT_S
+from gossamer.ops.diagnosis.rules.consumer_groups import has_group_symptom
 from gossamer.ops.diagnosis.rules.errors import EXPECTED, NORMAL_ERRORS, SHARED
-from gossamer.ops.diagnosis.rules.key_use import has_group_symptom, has_queue_symptom
 from gossamer.ops.diagnosis.rules.logged_causes import tls_demands
+from gossamer.ops.diagnosis.rules.queues import has_queue_symptom
 from gossamer.ops.diagnosis.rules.server_risks import CHECKED_FIELDS
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.waits import STALL_US

@@ -10,8 +10,9 @@ from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.diagnosis.acl_users import may_use_all_keys
-from gossamer.ops.diagnosis.rules.key_use import has_group_symptom, has_queue_symptom
+from gossamer.ops.diagnosis.rules.consumer_groups import has_group_symptom
 from gossamer.ops.diagnosis.rules.memory import lacks_memory
+from gossamer.ops.diagnosis.rules.queues import has_queue_symptom
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.key_survey import KEY_SURVEY, survey_fields

@@ -172,7 +172,7 @@ def maxclients_steps(server: Server) -> list[Step]:
     raised = server.larger_value("maxclients") or int(limit + max(limit / 2, 100))
     if suspected_file_limit(server):
         return [
-            *raising_file_limit(server.node.address, int(server.number("process_id")), raised),
+            *file_limit_steps(server.node.address, int(server.number("process_id")), raised),
             *server.config_set("maxclients", raised, "Raise maxclients"),
         ]
     steps = [Step("Fix or restart the client that holds most connections", Task("restart-client"))]
@@ -184,7 +184,7 @@ def maxclients_steps(server: Server) -> list[Step]:
     return steps
 
 
-def raising_file_limit(address: str, process_id: int, maxclients: int) -> list[Step]:
+def file_limit_steps(address: str, process_id: int, maxclients: int) -> list[Step]:
     """The steps that let a server open enough files for this many clients."""
     files = 2 * max(maxclients, DEFAULT_MAXCLIENTS)
     task = Task("raise-file-limit", address)

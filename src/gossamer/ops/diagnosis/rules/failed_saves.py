@@ -11,7 +11,7 @@ from gossamer.ops.common.commands import restore_command, tool_command
 from gossamer.ops.diagnosis.actions import RunDoctor, Start, Stop, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
-from gossamer.ops.diagnosis.rules.placement import ATTACKED, SECURE
+from gossamer.ops.diagnosis.rules.placement import ATTACKED, CLOSE_PORT
 from gossamer.ops.diagnosis.server_log import FILES, log_name, logged_error
 from gossamer.ops.diagnosis.server_view import Server, duration, of_application, paragraph
 from gossamer.ops.diagnosis.steps import Step
@@ -79,7 +79,7 @@ def cause_and_repair(server: Server, write: FileWrite) -> tuple[str, list[Step]]
     if directory == "":
         return "Its directory has been deleted.", new_directory_steps(server)
     if directory and ATTACKED.search(directory):
-        return f"dir is {directory}, which attackers set to run their own programs.", [SECURE]
+        return f"dir is {directory}, which attackers set to run their own programs.", [CLOSE_PORT]
     if error := logged_error(server, FILES):
         return error.sentence, [error.step]
     has_never_forked = server.node.number("total_forks") == 0 and "gossamer_version" not in server.node.info

@@ -12,7 +12,7 @@ from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.memory_users import MemoryUser, largest_user
 from gossamer.ops.diagnosis.rule import server_rule
-from gossamer.ops.diagnosis.rules.placement import imbalance
+from gossamer.ops.diagnosis.rules.placement import explain_imbalance
 from gossamer.ops.diagnosis.rules.stalls import HOST_HAS_ROOM
 from gossamer.ops.diagnosis.server_view import Server, of_application, paragraph
 from gossamer.ops.diagnosis.steps import PREVENT, Step
@@ -96,7 +96,7 @@ def memory(server: Server) -> Iterator[Finding]:
         steps += user.steps
     elif pressure.severity != NOTICE:
         steps += (Step("Find the largest keys", server.cli("--memkeys"), phase=PREVENT),)
-    if uneven := imbalance(server, UNEVEN_KEYS):
+    if uneven := explain_imbalance(server, UNEVEN_KEYS):
         sentences.append(uneven[0])
         steps += (uneven[1],)
     sentences += limit_remarks(server, pressure.severity)

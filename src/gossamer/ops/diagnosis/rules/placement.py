@@ -11,7 +11,7 @@ from gossamer.ops.common.commands import tool_command
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
-from gossamer.ops.diagnosis.rules.key_use import shown
+from gossamer.ops.diagnosis.rules.queues import survey_name
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.key_survey import survey_of
@@ -24,7 +24,7 @@ TAMPERED: Final = Kind(
 
 ATTACKED: Final = re.compile(r"^/(etc|var/spool)/cron|/spool/cron|/cron\.d$|/\.ssh$")
 ATTACK_FILE: Final = re.compile(r"authorized_keys2?|crontab|.*\.(php|jsp|so)")
-SECURE: Final = Step("Close the server's port to strangers", Task("close-port"))
+CLOSE_PORT: Final = Step("Close the server's port to strangers", Task("close-port"))
 MANY_KEYS: Final = 1000
 UNEVEN_TIMES: Final = 3
 
@@ -33,7 +33,7 @@ def slot_count(node: NodeSample) -> int:
     return sum(last - first + 1 for first, last in node.slots)
 
 
-def imbalance(server: Server, least: int) -> tuple[str, Step] | None:
+def explain_imbalance(server: Server, least: int) -> tuple[str, Step] | None:
     """Explain why a primary has several times the keys of every other. None if it has not, or has under `least`."""
     keys = server.node.info.known_key_count() or 0
     others = [each for each in server.peers if each.slots]
@@ -48,7 +48,10 @@ def imbalance(server: Server, least: int) -> tuple[str, Step] | None:
         return f"{text}: it owns {slots} of the 16384 slots.", Step("See how to spread the slots", command)
     step = Step("Make the application use many hash tags, or none", Task("vary-hash-tags"), phase=PREVENT)
     if tag := dominant_hash_tag(server, keys):
-        return f"{text}: the hash tag {shown(tag)} puts them into one slot, which cannot be split.", step
+        return (
+            f"{text}: the hash tag {survey_name(tag)} puts them into one slot, which cannot be split.",
+            step,
+        )
     return f"{text}, although its share of the slots is similar, as when keys share a hash tag.", step
 
 
@@ -63,7 +66,7 @@ def dominant_hash_tag(server: Server, keys: int) -> str:
 @server_rule(rank=360)
 def uneven_shards(server: Server) -> Iterator[Finding]:
     """Report an imbalance, except on a surveyed server, where the rule for memory does that."""
-    if not survey_of(server.node).keys and (found := imbalance(server, MANY_KEYS)):
+    if not survey_of(server.node).keys and (found := explain_imbalance(server, MANY_KEYS)):
         why, step = found
         yield server.finding(NOTICE, UNEVEN_SHARDS, "One shard has most of the keys", why, [step])
 
@@ -79,7 +82,7 @@ def tampered(server: Server) -> Iterator[Finding]:
             "Snapshots go to a file that attackers use to run their own programs",
             f"dir is {directory or 'deleted or unknown'}, and dbfilename is {name or 'unknown'}.",
             [
-                SECURE,
+                CLOSE_PORT,
                 Step("Examine its host for an attacker's programs", Task("examine-host", address)),
                 Step("Restore its dir and dbfilename", Task("restore-snapshot-path", address)),
             ],

@@ -17,7 +17,7 @@ from gossamer.ops.diagnosis.rules.clients import (
     PROTECTED_MODE,
     PROTECTED_STEPS,
     REJECTED,
-    raising_file_limit,
+    file_limit_steps,
 )
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
@@ -81,7 +81,7 @@ def full_server(node: NodeSample, window: Window) -> Finding:
 
 def more_files_steps(address: str, limit: FileLimit) -> list[Step]:
     return [
-        *raising_file_limit(address, limit.process_id, DEFAULT_MAXCLIENTS),
+        *file_limit_steps(address, limit.process_id, DEFAULT_MAXCLIENTS),
         Step(
             "Stop one of its clients for a moment, so that the next step gets a connection",
             Task("free-connection", address),
