@@ -67,6 +67,7 @@ nav:
           - Cluster tool: reference/operations.md
           - Administration: reference/administration.md
           - Monitoring: reference/monitoring.md
+          - Kinds of findings: reference/findings.md
           - Browsing data: reference/browse.md
           - RDB analysis: reference/rdb.md
           - Backups: reference/backups.md

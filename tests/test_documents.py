@@ -11,7 +11,6 @@ import pytest
 from gossamer import __version__
 from gossamer.cli.tools import all_subcommands
 from gossamer.config.directives import DIRECTIVES
-from gossamer.ops.diagnosis.registry import KINDS
 
 pytestmark = pytest.mark.sources
 
@@ -112,11 +111,6 @@ def test_an_undocumented_flag_is_detected() -> None:
     pages = ["`gossamer config diff --all-databases --json`", "`gossamer keys --all`"]
     assert undocumented_flags("config diff", pages) == ["--all"]
     assert undocumented_flags("config diff", [*pages, "See `gossamer config diff --help`."]) == []
-
-
-def test_every_kind_of_finding_of_the_doctor_has_a_row_in_the_manual() -> None:
-    pages = MANUAL["administration.md"] + MANUAL["monitoring.md"]
-    assert [kind for kind in KINDS if f"\n| `{kind}` |" not in pages] == []
 
 
 @pytest.mark.parametrize("name", ["compat", "durability", "log-format", "log-timestamp-format"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pkgutil
+from collections.abc import Iterable
 from importlib import import_module
 from typing import Final
 
@@ -26,6 +27,10 @@ def declared_values() -> list[object]:
     return list({id(value): value for name in names for value in vars(import_module(name)).values()}.values())
 
 
-DECLARED: Final = declared_values()
-RULES: Final = sorted((each for each in DECLARED if isinstance(each, Rule)), key=lambda rule: rule.rank)
-KINDS: Final = sorted(each for each in DECLARED if isinstance(each, Kind))
+def rules_among(values: Iterable[object]) -> list[Rule]:
+    """The rules, in the order in which they run."""
+    return sorted((value for value in values if isinstance(value, Rule)), key=lambda rule: rule.rank)
+
+
+RULES: Final = rules_among(declared_values())
+KINDS: Final = sorted(value for value in declared_values() if isinstance(value, Kind))
