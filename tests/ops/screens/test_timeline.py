@@ -137,7 +137,7 @@ def test_lines_name_the_cause_once_for_100_servers(crowded):
     printer.show_plans(crowded)
     first, who, *rest = stream.getvalue().splitlines()
     assert first.endswith(" critical: s:0, s:1, s:2 and 97 more: 0 writes fail. On s:0: It is full.")
-    assert who == "    who: SET cart:*" and "free it" in "".join(rest)
+    assert who == "    who: SET cart:*" and "Make room" in "".join(rest)
     assert reading_document(crowded)["alert_groups"][0] == list(range(100))
 
 

@@ -14,7 +14,7 @@ from gossamer.ops.common.console import printable
 from gossamer.ops.diagnosis.actions import Action
 from gossamer.ops.diagnosis.causes import Cause, by_cause
 from gossamer.ops.diagnosis.finding import NOTICE, Finding
-from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, with_alternatives
+from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, login_note, with_alternatives
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample, Sample
 
 
@@ -45,6 +45,7 @@ class PlannedStep:
     step: Step
     command: str  # as it is typed into a shell; empty if the step is done by hand
     kinds: tuple[str, ...]  # of the findings that ask for it
+    lacks_rights: bool = False  # the command needs another login than the user's
 
     @property
     def heading(self) -> str:
@@ -52,13 +53,14 @@ class PlannedStep:
         label = f"{self.number}."
         if self.step.is_alternative:
             label = " " * len(label)
-        return f"{label} {self.step.heading()}{':' if self.command else '.'}"
+        end = ":" if self.command else "."
+        return f"{label} {self.step.heading()}{login_note(self.lacks_rights)}{end}"
 
     def document(self) -> dict[str, object]:
         step = self.step
         return {
             "number": self.number,
-            "text": step.instruction(),
+            "text": step.instruction() + login_note(self.lacks_rights),
             "command": self.command,
             "loses": printable(step.loses),
             "is_alternative": step.is_alternative,
@@ -153,5 +155,7 @@ def numbered_steps(causes: Sequence[Cause], printer: CommandPrinter = PLAIN_PRIN
         system = askers[choice][0].place.system
         for index, step in enumerate(choice):
             command = printer.line(step.command, system) if step.command else ""
-            planned.append(PlannedStep(number, replace(step, is_alternative=index > 0), command, kinds))
+            lacks_rights = step.command is not None and printer.lacks_rights(step.command, system)
+            step = replace(step, is_alternative=index > 0)
+            planned.append(PlannedStep(number, step, command, kinds, lacks_rights))
     return planned

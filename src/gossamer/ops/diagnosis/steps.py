@@ -51,7 +51,13 @@ class Step:
     def sentence(self, printer: CommandPrinter = PLAIN_PRINTER, system: str = "") -> str:
         if self.command is None:
             return f"{self.heading()}."
-        return f"{self.heading()}: {printer.quoted(self.command, system)}."
+        note = login_note(printer.lacks_rights(self.command, system))
+        return f"{self.heading()}{note}: {printer.quoted(self.command, system)}."
+
+
+def login_note(lacks_rights: bool) -> str:
+    """The words before a command that is printed without the user's login, because that may not run it."""
+    return " (add an administrator's login)" if lacks_rights else ""
 
 
 def continued(sentence: str) -> str:
