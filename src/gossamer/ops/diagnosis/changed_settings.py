@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -36,10 +35,7 @@ def became(*values: str) -> IsWorse:
     return lambda old, new: new.startswith(values) and not old.startswith(values)
 
 
-# By kind. Only a change for the worse counts, so that no repair is ever undone.
-CAUSES: Final[Mapping[str, Mapping[str, IsWorse]]] = {
-    "min-replicas": {"min-replicas-to-write": is_raised, "min-replicas-max-lag": is_lowered},
-}
+# What undoing the change of a setting can lose.
 LOSSES: Final = {
     "appendfsync": "the latest writes if the host crashes",
     "min-replicas-to-write": "the writes that no replica has if the primary fails",
@@ -85,7 +81,7 @@ def with_changed_settings(finding: Finding, window: Window) -> Finding:
 
 def can_cause(kind: Kind, name: str, change: Change) -> bool:
     """Whether a change can cause this kind. Only a change for the worse counts, so that no repair is ever undone."""
-    is_worse = (CAUSES.get(kind) or getattr(kind, "caused_by", {})).get(name)
+    is_worse = kind.caused_by.get(name)
     return is_worse is not None and is_worse(change.old, change.new)
 
 

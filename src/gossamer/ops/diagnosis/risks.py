@@ -22,7 +22,7 @@ from gossamer.ops.sampling.samples import NodeSample
 
 USE_DOCTOR_USER: Final = Step("Use the user that this command prints", file_command("acl doctor"))
 KEEP_UNSAVED: Final = Step(
-    "Add that to the command line of each server without a configuration file, for its next start",
+    "Put the setting on the command line of each server without a configuration file, for its next start",
     Task("edit-command-line"),
     phase=KEEP,
 )

@@ -8,15 +8,15 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.diagnosis.actions import Task
+from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.certificates import BEGINS, CERTIFICATES, EXPIRES, expiries
-from gossamer.ops.sampling.samples import NodeSample
+from gossamer.ops.sampling.samples import NodeSample, Sample
 
 CERTIFICATE: Final = Kind(
     "certificate", "A TLS certificate expires soon, or has expired.", replaces=("down",)
@@ -32,11 +32,12 @@ CRITICAL_SHARE: Final = 1 / 20
 @sample_rule(rank=400)
 def expiring_certificates(window: Window) -> Iterator[Finding]:
     for node in window.latest.nodes:
-        if finding := (expiring_certificate(node) if node.fields else expired_in_handshake(node)):
+        check = expiring_certificate if node.fields else expired_in_handshake
+        if finding := check(window.latest, node):
             yield finding
 
 
-def expiring_certificate(node: NodeSample) -> Finding | None:
+def expiring_certificate(sample: Sample, node: NodeSample) -> Finding | None:
     """The finding for the certificate that expires first."""
     if not (known := expiries(node)):
         return None
@@ -56,7 +57,7 @@ def expiring_certificate(node: NodeSample) -> Finding | None:
             Place.of(node),
             f"The {what} expires soon",
             f"It is valid for {amount}, until {date}. Then new TLS connections fail.",
-            steps=renewal_steps(node, directive),
+            steps=renewal_steps(sample, node, directive),
             variant=f"expiring-{directive}",
         )
     why, since = "New TLS connections fail; those that are open continue.", 0.0
@@ -69,19 +70,19 @@ def expiring_certificate(node: NodeSample) -> Finding | None:
         f"The {what} has expired",
         why,
         since=since,
-        steps=renewal_steps(node, directive, "--insecure"),
+        steps=renewal_steps(sample, node, directive, "--insecure"),
         variant=f"expired-{directive}",
     )
 
 
-def expired_in_handshake(node: NodeSample) -> Finding | None:
+def expired_in_handshake(sample: Sample, node: NodeSample) -> Finding | None:
     """The finding for a server that cannot be asked, because one side finds the other's certificate expired."""
     if node.cause is ErrorCause.SERVER_CERTIFICATE_EXPIRED:
         title = "The server's certificate has expired"
         why = (
             "Clients that verify it cannot connect. If it is valid itself, its CA's certificate has expired."
         )
-        steps = renewal_steps(node, "tls-cert-file", "--insecure")
+        steps = renewal_steps(sample, node, "tls-cert-file", "--insecure")
     elif node.cause is ErrorCause.CLIENT_CERTIFICATE_EXPIRED:
         title = "This tool's client certificate has expired"
         why = "The server refuses it, so its state is unknown."
@@ -93,8 +94,8 @@ def expired_in_handshake(node: NodeSample) -> Finding | None:
     )
 
 
-def renewal_steps(node: NodeSample, directive: str, *options: str) -> list[Step]:
+def renewal_steps(sample: Sample, node: NodeSample, directive: str, *options: str) -> list[Step]:
     return [
         Step("Replace the files on the server's host", Task("renew-certificate")),
-        Step("Load them", tool_command("config set", node.address, directive, "FILE", *options)),
+        Step("Load them", config_set_command(sample, node, directive, "FILE", *options)),
     ]

@@ -9,12 +9,8 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.replication import HEARD_WITHIN_S
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
-from gossamer.ops.diagnosis.best_copy import (
-    is_member,
-    lacks_most_keys,
-    may_have_keys,
-    was_replica,
-)
+from gossamer.ops.diagnosis.best_copy import is_member, lacks_most_keys, may_have_keys, was_replica
+from gossamer.ops.diagnosis.changed_settings import is_lowered, is_raised
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import (
@@ -26,10 +22,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
     save_steps,
 )
 from gossamer.ops.diagnosis.rule import sample_rule, system_rule
-from gossamer.ops.diagnosis.rules.replica_links import (
-    GUARDED,
-    STALL_MIN_S,
-)
+from gossamer.ops.diagnosis.rules.replica_links import GUARDED, STALL_MIN_S
 from gossamer.ops.diagnosis.server_view import of_application
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
@@ -44,7 +37,11 @@ TWO_PRIMARIES: Final = Kind(
     "Two servers of one shard accept writes. Without Sentinels or a cluster, this is found only if you name both.",
 )
 FAILOVER_STUCK: Final = Kind("failover-stuck", "A `FAILOVER` command makes no progress, so writes wait.")
-MIN_REPLICAS: Final = Kind("min-replicas", "`min-replicas-to-write` is not met, so writes get `NOREPLICAS`.")
+MIN_REPLICAS: Final = Kind(
+    "min-replicas",
+    "`min-replicas-to-write` is not met, so writes get `NOREPLICAS`.",
+    caused_by={"min-replicas-to-write": is_raised, "min-replicas-max-lag": is_lowered},
+)
 WAIT: Final = Kind("wait", "Clients call `WAIT` for more replicas than acknowledge.")
 READONLY: Final = Kind("readonly", "Clients write to a replica, and get `READONLY`.")
 WRITABLE_REPLICA: Final = Kind(
