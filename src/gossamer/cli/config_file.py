@@ -104,11 +104,7 @@ def read_wanted(file: str, aclfile: str, compat: bytes) -> WantedState:
 
 def line_error(error: FileError) -> str:
     """With the server's hints. An unknown word that resembles no directive is not repeated: it may be a password."""
-    hints = [
-        hint
-        for hint in line_hints(error.line, error.compat)
-        if " is unknown" not in hint or re.match(r"'[a-z_-]+' is unknown; did", hint)
-    ]
+    hints = line_hints(error.line, error.compat, hides_secrets=True)
     return " ".join([without_line(error), *hints])
 
 

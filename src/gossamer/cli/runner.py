@@ -38,10 +38,7 @@ def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> i
     wants_overview = (not argv and default is None) or argv == ["help"] or asks_for_help(argv)
     names = [name.split()[1] for name in by_name]
     if default is not None and not (by_name and wants_overview):
-        status = run(default, argv)
-        if status in (ERROR, USAGE, INTERRUPTED) and names and argv:
-            suggest_subcommand(tool, argv[0], names)
-        return status
+        return run_default(default, argv, names)
     if wants_overview:
         from gossamer.cli.help.contents import tool_page
 
@@ -55,8 +52,19 @@ def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> i
     return USAGE
 
 
+def run_default(default: Subcommand, argv: list[str], names: list[str]) -> int:
+    """Run what a tool does without a subcommand. `names` are those of its subcommands."""
+    status = run(default, argv)
+    if status in (ERROR, USAGE, INTERRUPTED) and names and argv:
+        suggest_subcommand(default.name, argv[0], names)
+    return status
+
+
 def suggest_subcommand(tool: str, word: str, names: list[str]) -> None:
-    """Only after a failure, because the `lst` of `backup lst STORE` may really be a host."""
+    """Name the subcommand that a word resembles.
+
+    This is only for a failure, because the `lst` of `backup lst STORE` may really be a host.
+    """
     from gossamer.cli.suggestions import similar
 
     if word.isalpha() and not os.path.exists(word) and (meant := similar(word, names)):

@@ -18,13 +18,18 @@ STATEMENTS = {
 }
 
 
-def unknown_name(name: str, known: list[str]) -> str:
-    """The hint that a name is unknown, with the likely intended one."""
+def unknown_name(name: str, known: list[str], hides_secrets: bool = False) -> str:
+    """The hint that a name is unknown, with the likely intended one.
+
+    With `hides_secrets`, it is empty unless the name is clearly a misspelled one: any other word may be a password.
+    """
     from difflib import get_close_matches
 
     # A wrong or missing separator joins the name to its value, which may be a password.
     name = re.sub(r"(?s)(?:(?<=\w)[^\w.-]|(?<=requirepass)(?!word$)|(?<=masterauth)).*", "", name)
     similar = get_close_matches(name, known, 1, 0.7)
+    if hides_secrets and not (similar and re.fullmatch(r"[a-z_-]+", name)):
+        return ""
     return f"{name!r} is unknown" + (f"; did you mean '{similar[0]}'?" if similar else ".")
 
 
@@ -42,8 +47,8 @@ def spelling_hints(line: bytes) -> list[str]:
     return [hint for pattern, hint in checks if re.search(pattern, text)]
 
 
-def line_hints(line: bytes, compat: Compat) -> list[str]:
-    """What is probably wrong with a line of a configuration file."""
+def line_hints(line: bytes, compat: Compat, hides_secrets: bool = False) -> list[str]:
+    """What is probably wrong with a line of a configuration file. See `unknown_name` for `hides_secrets`."""
     hints = spelling_hints(line)
     words = split_arguments(line)
     if not words:
@@ -56,7 +61,8 @@ def line_hints(line: bytes, compat: Compat) -> list[str]:
         return hints if hints or fits else [f"Usage: {name} {usage}"]
     if not matching:
         known = [each for directive in DIRECTIVES for each in (directive.name, directive.alias) if each]
-        return [unknown_name(name, [*known, *STATEMENTS]), *hints]
+        name_hint = unknown_name(name, [*known, *STATEMENTS], hides_secrets)
+        return [name_hint, *hints] if name_hint else hints
     accepting = []
     for other in COMPATS:
         for directive in matching:

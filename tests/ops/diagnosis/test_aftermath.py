@@ -207,7 +207,7 @@ def test_a_login_that_only_one_server_refuses_is_not_our_fault():
 
 def test_a_member_is_missed_until_it_is_removed():
     system = FollowedSystem(parse_target("h:1"))
-    system.given((Address("h", 1),))
+    system.accept_seeds((Address("h", 1),))
     system.follows = True
     for count in (4, 4, 3):
         fields = {f"group_node{i}": f"address=h:{i + 1},state=absent,listed=1" for i in range(count)}

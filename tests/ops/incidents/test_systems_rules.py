@@ -155,7 +155,7 @@ def cluster_lines(count, me, slots=()):
 def follow_cluster(count, rounds, view_of):
     """The samples, and the number of nodes that were asked for CLUSTER NODES in each."""
     system, samples, asked = FollowedSystem(parse_target("h:1")), [], []
-    system.found(System("cluster", shards_of(parse_nodes(view_of(1), Address("h", 1)))))
+    system.accept_discovered(System("cluster", shards_of(parse_nodes(view_of(1), Address("h", 1)))))
     for second in range(rounds):
         asked.append(len(system.view_sources))
         answers = {

@@ -22,7 +22,7 @@ NODES = "aa a:1@2 myself,master - 0 0 1 connected 0-99\nbb b:1@2 master - 0 5 2 
 def watched(system, rounds):
     """Whether B is misaddressed after the last round. If so, that must be the only alert."""
     followed, readings = FollowedSystem(parse_target("a:1")), Readings()
-    followed.found(system)
+    followed.accept_discovered(system)
     for second, (first, other) in enumerate(rounds):
         answers = {A: first, B: other}
         first.at = other.at = START + second

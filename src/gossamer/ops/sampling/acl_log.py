@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from gossamer.ops.common import runtime
@@ -27,7 +27,7 @@ PLAIN_NAME: Final = re.compile(r"[a-z]{1,16}\d?([-_.:][a-z]{1,16}\d?){0,3}")
 
 
 class Denial(NamedTuple):
-    """The times are by our clock, in seconds since the epoch."""
+    """One entry of the log. The times are by our clock, in seconds since the epoch."""
 
     reason: str  # auth, tls-cert, or one of PERMISSIONS
     denied: str  # that command, key or channel
@@ -47,33 +47,48 @@ def requests(question: Question) -> list[Request]:
 
 
 def digest(replies: Sequence[Reply]) -> list[Denial]:
-    users, denials = set(map(text_of, as_list(replies[1]))), []
+    """What a sample keeps of the replies to ACL LOG and ACL USERS."""
+    users = set(map(text_of, as_list(replies[1])))
+    denials = []
     for listed in entries_of(replies[0]):
         entry = {name: text_of(value) for name, value in pairs(listed).items()}
         times, age_s = number_of(entry.get("count")), number_of(entry.get("age-seconds"))
         if times is None or age_s is None:
             raise UnknownForm
-        reason, denied, user = (entry.get(name, "") for name in ("reason", "object", "username"))
-        is_optional = denied in OPTIONAL or (denied in OPTIONAL_FOR_TOOLS and user.startswith("gossamer-"))
-        if age_s > KEPT_S or (reason == "command" and is_optional):
-            continue
-        first_ms, last_ms = (
-            number_of(entry.get(f"timestamp-{name}")) for name in ("created", "last-updated")
-        )
-        last_at = runtime.unix_time() - age_s
-        first_at = last_at - (last_ms - first_ms) / 1000 if first_ms and last_ms else 0
-        client = client_fields(entry.get("client-info", ""))
-        if reason == "auth":
-            client.pop("user", None)  # the one before the login
-        denials.append(
-            Denial(
-                reason, denied[:TEXT_MAX], user if user in users or PLAIN_NAME.fullmatch(user) else "", user in users,
-                denied if reason == "command" else client.get("cmd", ""), label_of(client), int(times),
-                int(first_at), int(last_at),
-            )
-        )  # fmt: skip
+        if age_s <= KEPT_S and not is_optional_command(entry):
+            denials.append(denial_of(entry, users, int(times), age_s))
     kept = sorted(denials, key=may_be_monitoring)[:KEPT]
     return [each for each in denials if each in kept]
+
+
+def is_optional_command(entry: Mapping[str, str]) -> bool:
+    """Whether an entry is about a command that its client can do without."""
+    if entry.get("reason") != "command":
+        return False
+    is_tool = entry.get("username", "").startswith("gossamer-")
+    return entry.get("object") in OPTIONAL or (is_tool and entry.get("object") in OPTIONAL_FOR_TOOLS)
+
+
+def denial_of(entry: Mapping[str, str], users: Collection[str], times: int, age_s: float) -> Denial:
+    """The denial in one entry of the log. `users` are those that exist."""
+    reason, denied, user = (entry.get(name, "") for name in ("reason", "object", "username"))
+    first_ms, last_ms = (number_of(entry.get(f"timestamp-{name}")) for name in ("created", "last-updated"))
+    last_at = runtime.unix_time() - age_s
+    first_at = last_at - (last_ms - first_ms) / 1000 if first_ms and last_ms else 0
+    client = client_fields(entry.get("client-info", ""))
+    if reason == "auth":
+        client.pop("user", None)  # the one before the login
+    return Denial(
+        reason=reason,
+        denied=denied[:TEXT_MAX],
+        user=user if user in users or PLAIN_NAME.fullmatch(user) else "",
+        user_exists=user in users,
+        command=denied if reason == "command" else client.get("cmd", ""),
+        client=label_of(client),
+        times=times,
+        first_at=int(first_at),
+        last_at=int(last_at),
+    )
 
 
 def may_be_monitoring(denial: Denial) -> bool:
@@ -90,5 +105,5 @@ ACL_LOG: Final = Probe(
 
 
 def denials(node: NodeSample) -> list[Denial]:
-    """The latest first."""
+    """The denials in a server's sample, the latest first."""
     return [Denial(*entry) for entry in ACL_LOG.result(node) or []]

@@ -34,9 +34,11 @@ UNKNOWN_COMMAND: Final = "NULL"
 STANDBY_CLIENT: Final = "gossamer-standby:"
 FLUSHES: Final = ("flushall", "flushdb")
 SYMPTOMS: Final = (
-    "rejected_connections", "evicted_clients", "client_output_buffer_limit_disconnections",
+    "rejected_connections",
+    "evicted_clients",
+    "client_output_buffer_limit_disconnections",
     "client_query_buffer_limit_disconnections",
-)  # fmt: skip
+)
 HARMLESS_ERRORS: Final = tuple(
     f"errorstat_{code}" for code in ("MOVED", "ASK", "REDIRECT", "BUSYGROUP", "NOPROTO")
 )
@@ -58,6 +60,9 @@ class Client(NamedTuple):
     @property
     def held_bytes(self) -> int:
         return self.output_bytes + self.input_bytes
+
+
+Listed = Sequence[tuple[dict[str, str], Client]]  # each client with the fields of its line
 
 
 class Source(NamedTuple):
@@ -88,26 +93,44 @@ class Clients(NamedTuple):
 
 
 def has_symptom(question: Question) -> bool:
-    def number(name: str) -> int:
-        return question.info.number(name) or 0
-
-    def has_changed(name: str) -> bool:
-        return bool(question.before) and question.info.get(name) != question.before.get(name)
-
-    # Some error occurs on a large server all the time, and its alert names the command without the list.
-    follows_errors = question.is_thorough or number("connected_clients") <= MANY_CLIENTS
-    buffers = max(number(f"client_recent_max_{way}_buffer") for way in ("input", "output"))
-    codes = (name for name in question.info if name.startswith("errorstat_") and follows_errors)
+    """Whether INFO shows a problem whose finding needs the list to name a client."""
     return (
         any(map(question.growth, SYMPTOMS))
-        or any(has_changed(name) for name in codes if name not in HARMLESS_ERRORS)
-        or any(has_changed(f"cmdstat_{name}") for name in ("monitor", "client|pause", *FLUSHES))
-        or buffers
-        >= LARGE_BUFFER_BYTES + number("connected_clients") * LINE_BYTES  # a list itself needs that
-        or 0 < number("maxclients") * NEAR_LIMIT <= number("connected_clients")
-        or (number("blocked_clients") > 0 and "cmdstat_client|pause" in question.info)
-        or (question.is_thorough and "cmdstat_monitor" in question.info)
+        or has_new_errors(question)
+        or has_telling_commands(question)
+        or is_near_client_limits(question)
     )
+
+
+def has_changed(question: Question, name: str) -> bool:
+    return bool(question.before) and question.info.get(name) != question.before.get(name)
+
+
+def has_new_errors(question: Question) -> bool:
+    if not question.is_thorough and (question.info.number("connected_clients") or 0) > MANY_CLIENTS:
+        return False  # some error occurs on a large server all the time, and its alert can name the command
+    codes = (name for name in question.info if name.startswith("errorstat_") and name not in HARMLESS_ERRORS)
+    return any(has_changed(question, name) for name in codes)
+
+
+def has_telling_commands(question: Question) -> bool:
+    """Whether a client may have sent MONITOR, CLIENT PAUSE or a flush."""
+    info = question.info
+    return (
+        any(has_changed(question, f"cmdstat_{name}") for name in ("monitor", "client|pause", *FLUSHES))
+        or ((info.number("blocked_clients") or 0) > 0 and "cmdstat_client|pause" in info)
+        or (question.is_thorough and "cmdstat_monitor" in info)
+    )
+
+
+def is_near_client_limits(question: Question) -> bool:
+    """Whether a client has a large buffer, or the server has almost `maxclients` clients."""
+    info = question.info
+    clients = info.number("connected_clients") or 0
+    buffer_bytes = max(info.number(f"client_recent_max_{way}_buffer") or 0 for way in ("input", "output"))
+    list_bytes = clients * LINE_BYTES  # the reply to CLIENT LIST itself needs that
+    is_almost_full = 0 < (info.number("maxclients") or 0) * NEAR_LIMIT <= clients
+    return is_almost_full or buffer_bytes >= LARGE_BUFFER_BYTES + list_bytes
 
 
 def requests(question: Question) -> list[Request]:
@@ -131,10 +154,11 @@ def client_fields(line: str) -> dict[str, str]:
 
 
 def label_of(fields: Mapping[str, str], address: str = "") -> str:
-    """Such as `10.0.0.7:51234 (worker-1, user jobs)`."""
+    """A client's label, such as `10.0.0.7:51234 (worker-1, user jobs)`."""
     name, user = fields.get("name", "")[:NAME_MAX], fields.get("user", "default")[:NAME_MAX]
     details = ", ".join(filter(None, (name, "" if user == "default" else f"user {user}")))
-    return (address or fields.get("addr", "")) + (details and f" ({details})")
+    address = address or fields.get("addr", "")
+    return f"{address} ({details})" if details else address
 
 
 def client_of(fields: Mapping[str, str]) -> Client:
@@ -142,12 +166,18 @@ def client_of(fields: Mapping[str, str]) -> Client:
         return sum(int(text) for name in names if (text := fields.get(name, "")).isdecimal())
 
     return Client(
-        number("id"), label_of(fields), fields.get("cmd", ""), number("age"), number("idle"), number("omem"),
-        number("qbuf", "argv-mem", "multi-mem"), "P" in fields.get("flags", ""),
-    )  # fmt: skip
+        number=number("id"),
+        label=label_of(fields),
+        command=fields.get("cmd", ""),
+        age_s=number("age"),
+        idle_s=number("idle"),
+        output_bytes=number("omem"),
+        input_bytes=number("qbuf", "argv-mem", "multi-mem"),
+        is_subscriber="P" in fields.get("flags", ""),
+    )
 
 
-def sources_of(listed: Sequence[tuple[dict[str, str], Client]]) -> list[Source]:
+def sources_of(listed: Listed) -> list[Source]:
     groups: dict[tuple[str, str], list[tuple[str, Client]]] = {}
     for fields, client in listed:
         host = fields["addr"].rpartition(":")[0]
@@ -162,53 +192,77 @@ def sources_of(listed: Sequence[tuple[dict[str, str], Client]]) -> list[Source]:
     return sources
 
 
-def digest(replies: Sequence[Reply]) -> Clients:
-    if not isinstance(replies[0], bytes) or (replies[0] and b"addr=" not in replies[0]):
-        raise UnknownForm
-    listed = []
-    lines = [client_fields(line) for line in text_of(replies[0]).split("\n")]
-    for fields in lines:
-        flags = fields.get("flags", "")
-        replicates = ("S" in flags or "M" in flags) and "O" not in flags
-        if "addr" in fields and not replicates and fields.get("cmd") not in ("client|list", "client"):
-            listed.append((fields, client_of(fields)))
-    listed.sort(key=lambda each: each[1].idle_s)
+def is_application(fields: Mapping[str, str]) -> bool:
+    """Whether a line is of a client that is neither a replica, nor a primary, nor the one that asked."""
+    flags = fields.get("flags", "")
+    replicates = ("S" in flags or "M" in flags) and "O" not in flags
+    return "addr" in fields and not replicates and fields.get("cmd") not in ("client|list", "client")
+
+
+def recent_senders(listed: Listed) -> dict[str, list[str]]:
+    """The labels of two clients that have just sent each command."""
     senders: dict[str, list[str]] = {}
-    youngest_s: dict[str, int] = {}
-    monitors, postponed, waiting = [], [], []
-    for fields, client in listed:
-        command, flags = client.command, fields.get("flags", "")
+    for _, client in listed:
+        command = client.command
         # A new connection has no command yet, or only one of its handshake.
         has_worked = command != UNKNOWN_COMMAND or client.age_s > client.idle_s + 1
         if has_worked and client.idle_s <= ACTIVE_S and (command in senders or len(senders) < KEPT_NAMES):
             senders[command] = [*senders.get(command, []), client.label][:2]
-        if command not in (UNKNOWN_COMMAND, "auth", "hello") and not is_inspection(command):
+    return senders
+
+
+def youngest_ages_s(listed: Listed) -> dict[str, int]:
+    """The age of each user's newest connection that works."""
+    ages_s: dict[str, int] = {}
+    for fields, client in listed:
+        if client.command not in (UNKNOWN_COMMAND, "auth", "hello") and not is_inspection(client.command):
             user = fields.get("user", "default")
-            youngest_s[user] = min(client.age_s, youngest_s.get(user, client.age_s))
-        if "O" in flags:
-            monitors.append(client)
-        if "b" in flags and command not in BLOCKING and "." not in command:
-            postponed.append(client)
-        if "b" in flags and command == "wait":
-            waiting.append(client)
-    clients = sorted((client for _, client in listed), key=lambda each: -each.output_bytes - each.input_bytes)
+            ages_s[user] = min(client.age_s, ages_s.get(user, client.age_s))
+    return dict(sorted(ages_s.items(), key=lambda item: item[1])[:KEPT_NAMES])
+
+
+def clients_with_flag(listed: Listed, flag: str) -> list[Client]:
+    return [client for fields, client in listed if flag in fields.get("flags", "")]
+
+
+def is_postponed(blocked: Client) -> bool:
+    """Whether a blocked client's command does not block by itself. Those of modules, with a dot, may."""
+    return blocked.command not in BLOCKING and "." not in blocked.command
+
+
+def parse_lines(reply: Reply) -> list[dict[str, str]]:
+    """The fields of each client in the reply. Raises UnknownForm."""
+    if not isinstance(reply, bytes) or (reply and b"addr=" not in reply):
+        raise UnknownForm
+    return [client_fields(line) for line in text_of(reply).split("\n")]
+
+
+def newest_clients(lines: Sequence[Mapping[str, str]]) -> list[Client]:
+    """The client of the last line, if there is one."""
+    return [client_of(fields) for fields in lines[-2:] if "addr" in fields][-1:]
+
+
+def digest(replies: Sequence[Reply]) -> Clients:
+    """What a sample keeps of the reply to CLIENT LIST."""
+    lines = parse_lines(replies[0])
+    listed = [(fields, client_of(fields)) for fields in filter(is_application, lines)]
+    listed.sort(key=lambda each: each[1].idle_s)
+    largest_first = sorted((client for _, client in listed), key=lambda each: -each.held_bytes)
+    blocked = clients_with_flag(listed, "b")[::-1]  # the longest first
+    standby_tools = [client for fields, client in listed if fields.get("name", "").startswith(STANDBY_CLIENT)]
     return Clients(
-        int(runtime.unix_time()),
-        sources_of(listed),
-        senders,
-        dict(sorted(youngest_s.items(), key=lambda item: item[1])[:KEPT_NAMES]),
-        [
-            each
-            for each in clients[:KEPT_BUFFERED]
-            if each.output_bytes + each.input_bytes >= LARGE_BUFFER_BYTES
-        ],
-        monitors[:KEPT],
-        [each for each in clients if each.is_subscriber][:KEPT],
-        postponed[::-1][:KEPT],
-        waiting[::-1][:KEPT],
-        [client for _, client in listed if client.command in FLUSHES][:KEPT],
-        [client for fields, client in listed if fields.get("name", "").startswith(STANDBY_CLIENT)][:1],
-        [client_of(fields) for fields in lines[-2:] if "addr" in fields][-1:],
+        at=int(runtime.unix_time()),
+        sources=sources_of(listed),
+        senders=recent_senders(listed),
+        youngest_s=youngest_ages_s(listed),
+        buffered=[each for each in largest_first[:KEPT_BUFFERED] if each.held_bytes >= LARGE_BUFFER_BYTES],
+        monitors=clients_with_flag(listed, "O")[:KEPT],
+        subscribers=[each for each in largest_first if each.is_subscriber][:KEPT],
+        postponed=list(filter(is_postponed, blocked))[:KEPT],
+        waiting=[each for each in blocked if each.command == "wait"][:KEPT],
+        flushers=[client for _, client in listed if client.command in FLUSHES][:KEPT],
+        standby_tools=standby_tools[:1],
+        newest=newest_clients(lines),
     )
 
 
@@ -217,7 +271,7 @@ FIELD: Final = RESULT + CLIENT_LIST.name
 
 
 def clients_of(node: NodeSample) -> Clients:
-    """Empty if they are unknown."""
+    """The clients in a server's sample; empty if they are unknown."""
     if (result := CLIENT_LIST.result(node)) is None:
         return Clients()
     at, sources, senders, youngest_s, *sorts = result

@@ -60,7 +60,7 @@ class ClusterView:
 
 
 def cluster_view(node: NodeSample) -> ClusterView | None:
-    """None if the node was not asked in this round."""
+    """The view in a node's sample; None if the node was not asked in this round."""
     if (text := node.fields.get(FIELD)) is None:
         return None
     fields = json.loads(text)
@@ -86,60 +86,104 @@ def best_viewer(views: Mapping[Address, list[DiscoveredNode]], healthy: Collecti
     )
 
 
-def summarize(
+def own_line(nodes: Sequence[DiscoveredNode]) -> DiscoveredNode | None:
+    """The viewer's own line of CLUSTER NODES."""
+    return next((node for node in nodes if "myself" in node.flags), None)
+
+
+def summarize_view(
     nodes: Sequence[DiscoveredNode],
     members: Sequence[DiscoveredNode],
     silent: Collection[Address],
     now_ms: float,
 ) -> ClusterView:
-    """`nodes` is the viewer's list and `now_ms` its time. The `silent` nodes do not answer the monitor."""
-    me = next((node for node in nodes if "myself" in node.flags), None)
+    """What a sample keeps of one node's view.
+
+    `nodes` is the viewer's list and `now_ms` its time. The `silent` nodes do not answer the monitor.
+    """
+    me = own_line(nodes)
     if me is None:
         return ClusterView()
     addresses = {node.node_id: str(node.address) for node in (*nodes, *members)}
+    others = [node for node in nodes if node is not me and is_present(node)]
+    is_elsewhere = has_other_host(me, members)
+    is_apart = knows_no_owner(me, nodes, members)
+    return ClusterView(
+        bus_port=me.bus_port,
+        refuses_failover="nofailover" in me.flags,
+        is_meeting=any("handshake" in node.flags for node in nodes),
+        open_slots=sorted({*me.migrating, *me.importing}),
+        peers=troubled_peers(others, addresses, silent, now_ms),
+        unknown=unknown_members(nodes, members, silent),
+        disputed=disputed_ranges(nodes, members, addresses)[:LISTED_MAX],
+        own_address=str(me.address) if is_elsewhere else "",
+        is_own_address_dead=is_elsewhere and me.address in silent,
+        node_id=me.node_id,
+        primary_id=me.primary,
+        move_targets=sorted({addresses[each] for each in me.migrating.values() if each in addresses}),
+        is_apart=is_apart,
+        knows_other_cluster=is_apart and has_owner_or_stranger(others, members),
+        lost_owners=owners_without_address(nodes, [me, *others]),
+    )
+
+
+def has_other_host(me: DiscoveredNode, members: Sequence[DiscoveredNode]) -> bool:
+    """Whether the members know the viewer at another host than the one in its own line."""
+    return any(node.node_id == me.node_id and node.address.host != me.address.host for node in members)
+
+
+def knows_no_owner(
+    me: DiscoveredNode, nodes: Sequence[DiscoveredNode], members: Sequence[DiscoveredNode]
+) -> bool:
+    """Whether other members own slots, and the viewer knows none of them."""
+    owners = {node.node_id for node in members if node.slots} - {me.node_id}
+    return bool(owners) and owners.isdisjoint(node.node_id for node in nodes)
+
+
+def has_owner_or_stranger(nodes: Sequence[DiscoveredNode], members: Sequence[DiscoveredNode]) -> bool:
+    """Whether one of these nodes owns slots, or is no member."""
+    member_ids = {node.node_id for node in members}
+    return any(node.slots or node.node_id not in member_ids for node in nodes)
+
+
+def troubled_peers(
+    others: Sequence[DiscoveredNode], addresses: Mapping[str, str], silent: Collection[Address], now_ms: float
+) -> dict[str, Peer]:
+    """The other nodes that do not answer the viewer or the monitor, by address."""
     peers = {}
-    for node in filter(is_present, nodes):
+    for node in others:
         pending_s = (now_ms - node.ping_sent_ms) / 1000 if node.ping_sent_ms else 0.0
         pending_s = round(pending_s, 1) if pending_s >= PENDING_MIN_S else 0.0
-        if node is not me and (pending_s or node.is_failing() or node.address in silent):
+        if pending_s or node.is_failing() or node.address in silent:
             peers[addresses[node.node_id]] = Peer(
                 node.is_failing(), node.is_connected, pending_s, node.last_received_ms
             )
+    return dict(list(peers.items())[:LISTED_MAX])
+
+
+def unknown_members(
+    nodes: Sequence[DiscoveredNode], members: Sequence[DiscoveredNode], silent: Collection[Address]
+) -> dict[str, int]:
+    """The members that answer the monitor and that a view lacks, with their bus ports."""
     known = {node.node_id for node in nodes}
     unknown = [node for node in members if node.node_id not in known and node.address not in silent]
-    is_elsewhere = any(
-        node.node_id == me.node_id and node.address.host != me.address.host for node in members
-    )
-    owners = {node.node_id for node in members if node.slots} - {me.node_id}
-    is_apart = bool(owners) and owners.isdisjoint(known)
-    member_ids = {node.node_id for node in members}
-    others = [node for node in nodes if node is not me and is_present(node)]
-    return ClusterView(
-        me.bus_port,
-        "nofailover" in me.flags,
-        any("handshake" in node.flags for node in nodes),
-        sorted({*me.migrating, *me.importing}),
-        dict(list(peers.items())[:LISTED_MAX]),
-        {str(node.address): node.bus_port for node in unknown[:LISTED_MAX]},
-        disputes(nodes, members, addresses)[:LISTED_MAX],
-        str(me.address) if is_elsewhere else "",
-        is_elsewhere and me.address in silent,
-        me.node_id,
-        me.primary,
-        sorted({addresses[each] for each in me.migrating.values() if each in addresses}),
-        is_apart,
-        is_apart and any(node.slots or node.node_id not in member_ids for node in others),
-        {
-            node.node_id: any(each.primary == node.node_id for each in (me, *others))
-            for node in nodes
-            if node.slots and "noaddr" in node.flags
-        },
-    )
+    return {str(node.address): node.bus_port for node in unknown[:LISTED_MAX]}
 
 
-def disputes(
+def owners_without_address(
+    nodes: Sequence[DiscoveredNode], present: Sequence[DiscoveredNode]
+) -> dict[str, bool]:
+    """The IDs of the owners of slots that have no address, and whether each has a replica among those `present`."""
+    replicated = {node.primary for node in present}
+    return {
+        node.node_id: node.node_id in replicated for node in nodes if node.slots and "noaddr" in node.flags
+    }
+
+
+def disputed_ranges(
     nodes: Sequence[DiscoveredNode], members: Sequence[DiscoveredNode], addresses: Mapping[str, str]
 ) -> list[tuple[int, int, str, str]]:
+    """The ranges of slots whose owner differs between a view and the reference; see `ClusterView.disputed`."""
     own, common = ({node.node_id: node.slots for node in each if node.slots} for each in (nodes, members))
     differing = [node_id for node_id in {*own, *common} if own.get(node_id) != common.get(node_id)]
     ours, theirs = (

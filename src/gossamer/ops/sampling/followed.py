@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -27,10 +27,10 @@ from gossamer.ops.common.discovery import (
 )
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.replication import ReplicationStatus
-from gossamer.ops.common.reports import NO_INFO, Info
+from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.sampling import cluster_views
-from gossamer.ops.sampling.cluster_views import best_viewer, is_present, summarize
+from gossamer.ops.sampling.cluster_views import best_viewer, is_present, own_line, summarize_view
 from gossamer.ops.sampling.samples import (
     DEAD,
     MISADDRESSED,
@@ -60,6 +60,8 @@ STATE_FIELDS: Final = (
     "cluster_size",
 )
 NOT_CONNECTED: Final = "no connection yet"
+
+Views = dict[Address, list[DiscoveredNode]]  # the lines of CLUSTER NODES, by the node that has given them
 
 
 @dataclass
@@ -99,9 +101,8 @@ class FollowedSystem:
         self.view_sources: set[Address] = set()
         self.rounds = 0
         self.answered_errors: dict[Address, object] = {}  # the counts of ASK and TRYAGAIN
-        self.extra_seeds: list[
-            Address
-        ] = []  # seeds that are no member's address, while a member does not answer
+        # The seeds that are no member's address, while a member does not answer.
+        self.extra_seeds: list[Address] = []
         self.reached_at: dict[str, str] = {}
         self.moved: dict[str, int] = {}
         self.seeds = list(target.seeds)  # with those of other targets that have led to this system
@@ -116,7 +117,7 @@ class FollowedSystem:
 
     # -- what is known ------------------------------------------------------------------------------------
 
-    def found(self, system: System) -> None:
+    def accept_discovered(self, system: System) -> None:
         """Accept the system that discovery has found."""
         self.kind = system.kind
         self.follows = True
@@ -131,7 +132,7 @@ class FollowedSystem:
             self.choose_view_sources([])
         self.number_shards()
 
-    def given(self, seeds: tuple[Address, ...]) -> None:
+    def accept_seeds(self, seeds: tuple[Address, ...]) -> None:
         """Accept the servers that the user named, and look for no others."""
         self.kind = "single"
         self.follows = False
@@ -146,7 +147,7 @@ class FollowedSystem:
             self.number_shards()
 
     def overlaps(self, other: FollowedSystem) -> bool:
-        """Cluster nodes that have moved know each other by their IDs alone."""
+        """Whether two systems share a server. Cluster nodes that have moved know each other by their IDs alone."""
         ours, theirs = ({*each.addresses(), *map(key_of, each.nodes())} for each in (self, other))
         return not ours.isdisjoint(theirs)
 
@@ -169,39 +170,27 @@ class FollowedSystem:
             self.learn_replication(answers, now, self.learn_sentinels(answers))
 
     def learn_unrelated(self, answers: dict[Address, Answer]) -> None:
+        """Find the members' addresses at which another server answers."""
         nodes = [node for node in self.nodes() if node.address in answers and answers[node.address].fields]
         run_ids = {node.address: answers[node.address].fields.get("run_id") for node in nodes}
         earlier = [each for each, run_id in self.unrelated.items() if run_id and run_ids.get(each) == run_id]
         if self.kind == "cluster":
-            views = [
-                (each.cluster_nodes, each.server_time_ms) for each in answers.values() if each.cluster_nodes
-            ]
-            found = []
-            for node in nodes:
-                answer = answers[node.address]
-                if node.node_id in answer.cluster_nodes:
-                    continue
-                lacks_id = answer.cluster_nodes or answer.fields.get("cluster_enabled") == "0"
-                if node.address in earlier or (lacks_id and is_heard_on_bus(node, views)):
-                    found.append(node.address)
+            unrelated = unrelated_in_cluster(nodes, answers, earlier)
         else:
             seeds_first = sorted(run_ids, key=lambda each: each not in self.seeds)
             statuses = {each: ReplicationStatus(Info(answers[each].fields)) for each in seeds_first}
-            found = unrelated_in_replication(statuses, earlier)
-        self.unrelated = {each: run_ids[each] for each in found}
+            unrelated = unrelated_in_replication(statuses, earlier)
+        self.unrelated = {each: run_ids[each] for each in unrelated}
 
     def member_answer(self, address: Address, answers: dict[Address, Answer]) -> Answer:
-        """No rule may take an unrelated server's answer for the member's."""
+        """The answer of the member at an address. No rule may take that of an unrelated server for it."""
         if address in self.unrelated:
             return Answer(problem=OTHER_SERVER, cause=ErrorCause.OTHER_SERVER, sign_of_life=MISADDRESSED)
         return answers.get(address) or Answer(problem=NOT_CONNECTED, cause=ErrorCause.NOT_CONNECTED)
 
     def learn_cluster(self, answers: dict[Address, Answer], now: float) -> None:
-        views: dict[Address, list[DiscoveredNode]] = {}
-        for address in sorted(answers, key=lambda each: each != self.reference):
-            if answers[address].cluster_nodes and answers[address].fields:
-                with contextlib.suppress(Unreachable):  # ignore an answer that makes no sense
-                    views[address] = parse_nodes(answers[address].cluster_nodes, address)
+        """Take the members from the most credible view, and choose the nodes whose views the next round reads."""
+        views = self.parse_views(answers)
         silent = {address for address, answer in answers.items() if not answer.fields}
         self.learn_addresses(views, answers, now)
         at_seeds = self.of_this_cluster({seed: views.pop(seed) for seed in self.extra_seeds if seed in views})
@@ -209,38 +198,56 @@ class FollowedSystem:
         if at_seeds and not views:  # only the seeds can tell when the addresses have been corrected
             self.shards = present_shards(next(iter(at_seeds.values())))
             self.number_shards()
-        healthy = [
-            address for address, answer in answers.items() if answer.fields.get("cluster_state") == "ok"
-        ]
+        healthy = healthy_nodes(answers)
         unusual = disagreeing_nodes(answers)
         if views:
             self.reference = best_viewer(self.of_this_cluster(views) or views, healthy)
-            members = [node for node in views[self.reference] if is_present(node)]
+            members = list(filter(is_present, views[self.reference]))
             self.shards = shards_of(members)
             self.abandoned = (self.abandoned | silent) - {node.address for node in members}
             self.number_shards()
-            for address, nodes in views.items():
-                if answer := answers.get(address):
-                    view = summarize(nodes, members, silent | self.abandoned, answer.server_time_ms)
-                    answer.fields[cluster_views.FIELD] = view.encoded()
-                    if view.is_unusual():
-                        unusual.insert(0, address)
+            unusual = [*store_views(views, members, silent | self.abandoned, answers), *unusual]
+        self.replace_poor_reference(views, answers, healthy)
+        unusual += self.nodes_with_new_redirections(answers)
+        self.rounds += 1
+        self.choose_extra_seeds(silent)
+        self.choose_view_sources([*unusual, *self.unrelated], silent)
+
+    def parse_views(self, answers: dict[Address, Answer]) -> Views:
+        """The replies to CLUSTER NODES, with that of the reference first."""
+        views: Views = {}
+        for address in sorted(answers, key=lambda each: each != self.reference):
+            if answers[address].cluster_nodes and answers[address].fields:
+                with contextlib.suppress(Unreachable):  # ignore an answer that makes no sense
+                    views[address] = parse_nodes(answers[address].cluster_nodes, address)
+        return views
+
+    def replace_poor_reference(
+        self, views: Views, answers: dict[Address, Answer], healthy: list[Address]
+    ) -> None:
+        """Choose another reference if a healthier node answers, or if the reference has given no view."""
         if self.reference not in healthy and (healthy or self.reference not in views):
-            others = [address for address in answers if address not in silent and address != self.reference]
+            others = [
+                address for address, answer in answers.items() if answer.fields and address != self.reference
+            ]
             self.reference = next(iter(healthy or others), self.reference)
+
+    def nodes_with_new_redirections(self, answers: dict[Address, Answer]) -> list[Address]:
+        """The nodes that have answered ASK or TRYAGAIN since the last round, and so may have open slots."""
+        redirecting = []
         for address, answer in answers.items():
             errors = answer.fields.get("errorstat_ASK"), answer.fields.get("errorstat_TRYAGAIN")
             if self.answered_errors.get(address, (None, None)) != errors:
-                unusual.append(address)
+                redirecting.append(address)
             self.answered_errors[address] = errors
-        self.rounds += 1
+        return redirecting
+
+    def choose_extra_seeds(self, silent: set[Address]) -> None:
+        """While a member does not answer, also ask the seeds that are no member's address."""
         listed = {node.address for node in self.nodes()}
         self.extra_seeds = [seed for seed in self.seeds if seed not in listed] if silent & listed else []
-        self.choose_view_sources([*unusual, *self.unrelated], silent)
 
-    def of_this_cluster(
-        self, views: dict[Address, list[DiscoveredNode]]
-    ) -> dict[Address, list[DiscoveredNode]]:
+    def of_this_cluster(self, views: Views) -> Views:
         """Leave out the view of a node that has joined another cluster."""
         known = Identity.of(System("cluster", self.shards))
         return {
@@ -249,9 +256,7 @@ class FollowedSystem:
             if known.match_cluster(System("cluster", shards_of(nodes))) >= Match.RELATED
         }
 
-    def learn_addresses(
-        self, views: dict[Address, list[DiscoveredNode]], answers: dict[Address, Answer], now: float
-    ) -> None:
+    def learn_addresses(self, views: Views, answers: dict[Address, Answer], now: float) -> None:
         """Find the nodes that seem dead, but answer at a seed, or on the bus."""
         causes = causes_of_dead(answers)
         absent = {node.node_id: node.address for node in self.nodes() if node.address in causes}
@@ -262,8 +267,8 @@ class FollowedSystem:
             peers = heard_on_bus(view, answers[viewer].server_time_ms)
             for node_id in peers.keys() & absent.keys():
                 heard[absent[node_id]] = max(heard.get(absent[node_id], 0), peers[node_id])
-            me = next((node for node in view if "myself" in node.flags and node.node_id in absent), None)
-            if me is None:
+            me = own_line(view)
+            if me is None or me.node_id not in absent:
                 continue
             self.reached_at[str(absent[me.node_id])] = str(viewer)
             signs |= {absent[each]: MISADDRESSED for each in (me.node_id, *peers) if each in absent}
@@ -284,56 +289,35 @@ class FollowedSystem:
         self.view_sources = {*list(ranked)[: 2 if is_calm else limit], *self.extra_seeds}
 
     def learn_sentinels(self, answers: dict[Address, Answer]) -> list[DiscoveredNode]:
-        """The Sentinels are those that answer, and those that the first knows. Returns the primaries that they name."""
-        answering: dict[object, Address] = {}  # by run ID
-        for address in self.sentinels:
-            if address in answers and answers[address].fields:
-                first = answering.setdefault(Info(answers[address].fields).run_id or address, address)
-                if first != address:
-                    self.aliases[address] = first
-        nodes = (NodeSample(str(address), fields=answers[address].fields) for address in answering.values())
+        """Update the Sentinels: those that answer, and those that the first knows. Returns the primaries they name."""
+        answering = self.answering_sentinels(answers)
+        nodes = (NodeSample(str(address), fields=answers[address].fields) for address in answering)
         views = [view for node in nodes if (view := sentinel_view(node))]
         named = [peer.location for peer in views[0].peers if peer.location] if views else self.sentinels
-        listed = [*answering.values(), *named, *self.target.seeds] if self.sentinels else []
+        listed = [*answering, *named, *self.target.seeds] if self.sentinels else []
         self.sentinels = list(dict.fromkeys(self.aliases.get(address, address) for address in listed))
         return [DiscoveredNode(view.primary.location) for view in views if view.primary.location]
+
+    def answering_sentinels(self, answers: dict[Address, Answer]) -> list[Address]:
+        """The Sentinels that answer, each at its first address. Their other addresses become aliases."""
+        by_run_id: dict[object, Address] = {}
+        for address in self.sentinels:
+            if address in answers and answers[address].fields:
+                first = by_run_id.setdefault(Info(answers[address].fields).run_id or address, address)
+                if first != address:
+                    self.aliases[address] = first
+        return list(by_run_id.values())
 
     def learn_replication(
         self, answers: dict[Address, Answer], now: float, watched: list[DiscoveredNode]
     ) -> None:
-        """The members are the servers that answer, those that these name, and those that the Sentinels watch."""
+        """Update the members: the servers that answer, those that these name, and those that the Sentinels watch."""
         nodes = {node.address: node for node in self.nodes()}
         for node in watched:
-            address = self.aliases.get(node.address, node.address)
-            self.last_listed_s[address] = now
-            nodes.setdefault(address, replace(node, address=address))
-        by_run_id: dict[str, Address] = {}
+            self.note_listed(nodes, node, now)
         statuses = {address: ReplicationStatus(Info(answer.fields)) for address, answer in answers.items()}
         self.signs = self.witnesses.judge(causes_of_dead(answers), heard_by_replicas(statuses.values()), now)
-        served = {
-            (replica, each.replication_id)
-            for each in statuses.values()
-            for replica in each.entries
-            if each.is_primary and each.replication_id
-        }
-        own_entries = {each.quorum.own_address for each in statuses.values() if "group_address" in each.info}
-        for address in list(nodes):
-            fields = Info(answers[address].fields) if address in answers else NO_INFO
-            run_id = fields.run_id
-            if run_id and by_run_id.setdefault(run_id, address) != address:
-                self.aliases[address] = by_run_id[run_id]
-                del nodes[address]
-                continue
-            status = statuses.get(address) or ReplicationStatus(NO_INFO)
-            for other in [address, *related(status)] if fields else []:
-                role = PRIMARY if other == status.primary else REPLICA
-                if role == PRIMARY and other not in nodes and (address, status.replication_id) in served:
-                    continue  # another address of a primary that we know, which may not work from here
-                if other in own_entries and other not in nodes:
-                    continue  # the same for a group's member, as on its own host behind NAT
-                other = self.aliases.get(other, other)
-                self.last_listed_s[other] = now
-                nodes.setdefault(other, DiscoveredNode(other, role))
+        self.add_related_servers(nodes, statuses, now)
         removed = self.removed_members(statuses)
         for address in list(nodes):
             if now - self.last_listed_s.setdefault(address, now) > FORGET_S or address in removed:
@@ -347,6 +331,37 @@ class FollowedSystem:
             self.kind = "replication"  # the server got its first replica
         self.number_shards()
 
+    def note_listed(self, nodes: dict[Address, DiscoveredNode], node: DiscoveredNode, now: float) -> None:
+        """Record that a server has been named, and add it to `nodes` if it is new."""
+        address = self.aliases.get(node.address, node.address)
+        self.last_listed_s[address] = now
+        nodes.setdefault(address, replace(node, address=address))
+
+    def add_related_servers(
+        self, nodes: dict[Address, DiscoveredNode], statuses: dict[Address, ReplicationStatus], now: float
+    ) -> None:
+        """Add to `nodes` the servers that they name, and remove the second address of a server that has two."""
+        served = served_replicas(statuses.values())
+        own_entries = {each.quorum.own_address for each in statuses.values() if "group_address" in each.info}
+        by_run_id: dict[str, Address] = {}
+        for address in list(nodes):
+            status = statuses.get(address)
+            if status is None or not status.info:
+                continue
+            run_id = status.info.run_id
+            if run_id and by_run_id.setdefault(run_id, address) != address:
+                self.aliases[address] = by_run_id[run_id]
+                del nodes[address]
+                continue
+            is_served = (address, status.replication_id) in served
+            for other in [address, *named_servers(status)]:
+                role = PRIMARY if other == status.primary else REPLICA
+                # This may be another address of a primary or a group's member that we know, as on its own host
+                # behind NAT. It may not work from here.
+                may_be_known = (role == PRIMARY and is_served) or other in own_entries
+                if other in nodes or not may_be_known:
+                    self.note_listed(nodes, DiscoveredNode(other, role), now)
+
     def removed_members(self, statuses: dict[Address, ReplicationStatus]) -> set[Address]:
         """The servers that have left a group, do not answer, and that no other server names."""
         leading = [each for each in statuses.values() if each.quorum.is_leading and each.quorum.is_serving]
@@ -355,7 +370,9 @@ class FollowedSystem:
         )
         if not leading:
             return set()
-        named = {self.aliases.get(other, other) for each in statuses.values() for other in related(each)}
+        named = {
+            self.aliases.get(other, other) for each in statuses.values() for other in named_servers(each)
+        }
         return {each for each in self.members - named if each in statuses and not statuses[each].has_answered}
 
     def number_shards(self) -> None:
@@ -379,14 +396,7 @@ class FollowedSystem:
     def node_samples(self, answers: dict[Address, Answer]) -> list[NodeSample]:
         """The samples of all members, sorted by shard, with the primary first."""
         samples = [self.node_sample(node, self.numbers[key_of(node)], answers) for node in self.nodes()]
-        served = {sample.shard for sample in samples if sample.role == PRIMARY and sample.fields}
-        elected = {
-            sample.shard for sample in samples if sample.role == PRIMARY and sample.status.quorum.state
-        }
-        for sample in samples:
-            is_away = not sample.fields and sample.shard in served
-            if is_away or (sample.status.is_starting and sample.shard in elected):
-                sample.role = REPLICA  # it will be a replica when it comes back
+        correct_former_primaries(samples)
         samples.sort(key=lambda sample: (sample.shard, sample.role != PRIMARY))
         sentinels = [self.node_sample(DiscoveredNode(each, SENTINEL), 0, answers) for each in self.sentinels]
         misaddressed = misaddressed_peers(sentinels)
@@ -426,6 +436,57 @@ class FollowedSystem:
         )
 
 
+def correct_former_primaries(samples: list[NodeSample]) -> None:
+    """Give the role of a replica to each server that will be one when it comes back."""
+    primaries = [sample for sample in samples if sample.role == PRIMARY]
+    served = {sample.shard for sample in primaries if sample.fields}
+    elected = {sample.shard for sample in primaries if sample.status.quorum.state}
+    for sample in samples:
+        is_away = not sample.fields and sample.shard in served
+        if is_away or (sample.status.is_starting and sample.shard in elected):
+            sample.role = REPLICA
+
+
+def unrelated_in_cluster(
+    nodes: list[DiscoveredNode], answers: dict[Address, Answer], earlier: list[Address]
+) -> list[Address]:
+    """The addresses of these nodes at which another server answers. Those found `earlier` stay until they join."""
+    views = [(each.cluster_nodes, each.server_time_ms) for each in answers.values() if each.cluster_nodes]
+    unrelated = []
+    for node in nodes:
+        answer = answers[node.address]
+        if node.node_id in answer.cluster_nodes:
+            continue
+        lacks_id = answer.cluster_nodes or answer.fields.get("cluster_enabled") == "0"
+        if node.address in earlier or (lacks_id and is_heard_on_bus(node, views)):
+            unrelated.append(node.address)
+    return unrelated
+
+
+def store_views(
+    views: Views, members: list[DiscoveredNode], silent: set[Address], answers: dict[Address, Answer]
+) -> list[Address]:
+    """Add the summary of each view to the fields of its node. Returns the nodes whose view is unusual."""
+    unusual: list[Address] = []
+    for address, nodes in views.items():
+        if answer := answers.get(address):
+            view = summarize_view(nodes, members, silent, answer.server_time_ms)
+            answer.fields[cluster_views.FIELD] = view.encoded()
+            if view.is_unusual():
+                unusual.insert(0, address)
+    return unusual
+
+
+def served_replicas(statuses: Iterable[ReplicationStatus]) -> set[tuple[Address, str | None]]:
+    """The replicas that the primaries among these list, each with its primary's replication ID."""
+    primaries = [each for each in statuses if each.is_primary and each.replication_id]
+    return {(replica, each.replication_id) for each in primaries for replica in each.entries}
+
+
+def healthy_nodes(answers: dict[Address, Answer]) -> list[Address]:
+    return [address for address, answer in answers.items() if answer.fields.get("cluster_state") == "ok"]
+
+
 def causes_of_dead(answers: dict[Address, Answer]) -> dict[Address, ErrorCause | None]:
     return {address: answer.cause for address, answer in answers.items() if answer.seems_dead}
 
@@ -446,6 +507,7 @@ def disagreeing_nodes(answers: dict[Address, Answer]) -> list[Address]:
 
 
 def key_of(node: DiscoveredNode) -> str:
+    """What identifies a node: its ID in a cluster, and otherwise its address."""
     return node.node_id or str(node.address)
 
 
@@ -455,7 +517,7 @@ def role_in(answer: Answer | None, otherwise: str) -> str:
     return PRIMARY if reported_role == "master" else REPLICA if reported_role == "slave" else otherwise
 
 
-def related(status: ReplicationStatus) -> list[Address]:
+def named_servers(status: ReplicationStatus) -> list[Address]:
     """The primary, the replicas and the other members of a self-electing group in the fields of INFO."""
     members = [node.address for node in status.quorum.nodes if node.address != status.quorum.own_address]
     return [

@@ -14,7 +14,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.sampling.followed import Answer, FollowedSystem
 
 
-def joined(systems: list[FollowedSystem], answers: Mapping[Address, Answer]) -> list[FollowedSystem]:
+def join_parts(systems: list[FollowedSystem], answers: Mapping[Address, Answer]) -> list[FollowedSystem]:
     """The systems that remain once each has taken over the servers of its other parts."""
     if len(systems) < 2:
         return systems

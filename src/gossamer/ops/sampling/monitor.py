@@ -36,7 +36,7 @@ from gossamer.ops.sampling import round_trips
 from gossamer.ops.sampling.all_probes import PROBES
 from gossamer.ops.sampling.discoveries import Discoveries
 from gossamer.ops.sampling.followed import Answer, FollowedSystem
-from gossamer.ops.sampling.joining import joined
+from gossamer.ops.sampling.joining import join_parts
 from gossamer.ops.sampling.monitor_link import (
     CLUSTER_NODES,
     SLOW_WAIT_S,
@@ -83,7 +83,10 @@ class Monitor:
         finds_others: bool = True,
         is_thorough: bool = False,
     ) -> None:
-        """Raises the error of the discovery if no system is found, unless a seed is slow or `is_thorough`."""
+        """Discover the targets' systems.
+
+        Raises the error of the discovery if no system is found, unless a seed is slow or `is_thorough`.
+        """
         self.timeout_s = timeout_s
         self.is_thorough = is_thorough
         self.undiscovered: dict[str, Exception] = {}  # by the system's name; only its seeds are asked
@@ -97,39 +100,47 @@ class Monitor:
         self.sites: dict[str, SiteWatch] = {}  # by the system's name
         self.surveys = SurveyWatch()
         self.copies: list[NotAMember] = []  # targets that are watched without the servers that they report
-        targets = list(targets)  # grows by the replicas that only their own address leads to
-        discoveries = Discoveries(targets, self.pool, self.discover_first)
-        for target in targets:
-            if finds_others and any(self.knows(seed) for seed in target.seeds):
-                continue
-            system = FollowedSystem(target)
-            try:
-                if finds_others:
-                    system.found(found := discoveries.system_of(target, is_thorough))
-                    if found.is_copy:
-                        self.copies.append(NotAMember(found.shards[0].primary.address, NOT_IN_LOG))
-                else:
-                    system.given(target.seeds)
-            except (Unreachable, Refused, SeveralPrimaries) as error:
-                if isinstance(error, NotAMember):
-                    self.copies.append(error)
-                else:
-                    self.undiscovered[system.name] = error
-                if is_thorough and isinstance(error, LoginRefused) and error.address in target.seeds:
-                    # Each further attempt would be logged like an application's failed login.
-                    self.links[error.address] = MonitorLink(error.address, target.access)
-                    self.links[error.address].fail(error.reason, error.cause, math.inf)
-                system.given(target.seeds)
-                system.kind = ""
-            if not (finds_others and self.merge(system)):
-                self.systems.append(system)
-            if finds_others and system.kind in ("single", "replication"):
-                targets += self.unlinked_among(target, system.shards[0].primary.role != "primary")
+        self.add_systems(targets, finds_others)
         if not any(system.kind or self.is_stalled(system) for system in self.systems):
             for problem in self.undiscovered.values():
                 if not is_thorough or isinstance(problem, SeveralPrimaries):
                     self.close()
                     raise problem
+
+    def add_systems(self, targets: list[Target], finds_others: bool) -> None:
+        """Follow the system of each target once; without `finds_others`, only the target's own seeds."""
+        targets = list(targets)  # grows by the replicas that only their own address leads to
+        discoveries = Discoveries(targets, self.pool, self.discover_first)
+        for target in targets:
+            if not finds_others:
+                self.systems.append(system := FollowedSystem(target))
+                system.accept_seeds(target.seeds)
+            elif not any(self.knows(seed) for seed in target.seeds):
+                system = self.discover_system(target, discoveries)
+                if not self.merge(system):
+                    self.systems.append(system)
+                if system.kind in ("single", "replication"):
+                    targets += self.unlinked_among(target, system.shards[0].primary.role != "primary")
+
+    def discover_system(self, target: Target, discoveries: Discoveries) -> FollowedSystem:
+        """The system of a target. If its discovery fails, it has only the seeds, and no kind."""
+        system = FollowedSystem(target)
+        try:
+            system.accept_discovered(found := discoveries.system_of(target, self.is_thorough))
+            if found.is_copy:
+                self.copies.append(NotAMember(found.shards[0].primary.address, NOT_IN_LOG))
+        except (Unreachable, Refused, SeveralPrimaries) as error:
+            if isinstance(error, NotAMember):
+                self.copies.append(error)
+            else:
+                self.undiscovered[system.name] = error
+            if self.is_thorough and isinstance(error, LoginRefused) and error.address in target.seeds:
+                # Each further attempt would be logged like an application's failed login.
+                self.links[error.address] = MonitorLink(error.address, target.access)
+                self.links[error.address].fail(error.reason, error.cause, math.inf)
+            system.accept_seeds(target.seeds)
+            system.kind = ""
+        return system
 
     def discover_first(self, target: Target) -> System:
         try:
@@ -137,9 +148,8 @@ class Monitor:
         except Unreachable as error:
             if self.is_thorough or not is_stall(error) or error.access is not None:
                 raise
-        return discover_patiently(
-            target
-        )  # a port without TLS never ends the handshake, which is a usage error
+        # A port without TLS never ends the handshake, which is a usage error.
+        return discover_patiently(target)
 
     def is_stalled(self, system: FollowedSystem) -> bool:
         """Whether it is undiscovered only because its seed is slow."""
@@ -151,13 +161,14 @@ class Monitor:
     def merge(self, system: FollowedSystem) -> bool:
         """If another target has led to the same servers, add to its system what this one knows."""
         same = [each for each in self.systems if each is not system and each.overlaps(system)]
-        same = [
-            each for each in same if each.kind or self.is_stalled(each)
-        ]  # `joined` removes a seed that is down
+        # `join_parts` removes a seed that is down.
+        same = [each for each in same if each.kind or self.is_stalled(each)]
         for known in same:
             known.seeds += [seed for seed in system.seeds if seed not in known.seeds]
             if self.is_stalled(known) and system.kind:
-                known.found(System(system.kind, system.shards, system.sentinels, system.primary_name))
+                known.accept_discovered(
+                    System(system.kind, system.shards, system.sentinels, system.primary_name)
+                )
             elif system.kind == "replication":
                 known.add_replicas(system.shards[0])
         return bool(same)
@@ -266,7 +277,7 @@ class Monitor:
             members = {address: answers[address] for address in system.addresses() if address in answers}
             self.search_again(system, members)
             system.learn(members, runtime.monotonic())
-        self.systems = joined(self.systems, answers)
+        self.systems = join_parts(self.systems, answers)
         for system in self.systems:
             sample.systems.append(system.system_sample())
             sample.nodes += (nodes := system.node_samples(answers))
@@ -284,7 +295,10 @@ class Monitor:
                     link.own.update(("errorstat_NOPERM.count", "cmdstat_hgetall.rejected_calls"))
 
     def ask_again(self, links: list[MonitorLink]) -> dict[Address, Answer]:
-        """A server that has closed our connection need not be down: a Sentinel's failover disconnects all clients."""
+        """Reconnect to the servers that have closed our connection, and ask them again.
+
+        They need not be down: a Sentinel's failover disconnects all clients.
+        """
         closed = [link for link in links if link.connection is None and link.cause not in TIMEOUTS]
         if not closed:
             return {}
@@ -314,7 +328,7 @@ class Monitor:
             del self.searches[system.name]
             if search.exception() is None:
                 was_stalled = self.is_stalled(system)
-                system.found(search.result())
+                system.accept_discovered(search.result())
                 if was_stalled and self.merge(system):
                     self.systems = [each for each in self.systems if each is not system]
 
@@ -335,15 +349,19 @@ class Monitor:
                 if not link.problem:
                     fresh.append(link.attempt)
         if fresh:
-            runtime.wait_for_futures(fresh, self.timeout_s)
-            for link in self.links.values():
-                link.collect_connection(runtime.monotonic())
-                # No later round may learn why, for example that its login hangs.
-                if self.is_thorough and link.connection is None and link.attempt in fresh:
-                    link.note_timeout()
+            self.await_connections(fresh)
         for link in self.links.values():
             if link.background is None:
                 link.certificate.update(link.connection, self.pool, now)
+
+    def await_connections(self, attempts: list[Future[Connection]]) -> None:
+        """Wait a moment for these attempts to connect."""
+        runtime.wait_for_futures(attempts, self.timeout_s)
+        for link in self.links.values():
+            link.collect_connection(runtime.monotonic())
+            # No later round may learn why, for example that its login hangs.
+            if self.is_thorough and link.connection is None and link.attempt in attempts:
+                link.note_timeout()
 
     def requests(self, address: Address, in_clusters: set[Address]) -> list[tuple[Word, ...]]:
         """The requests for one server."""
@@ -364,36 +382,50 @@ class Monitor:
 
         The time that the monitor itself needs for the other servers makes none of them late.
         """
-        answers: dict[Address, Answer] = {}
-        in_clusters = self.cluster_addresses()
-        names = {address: each.primary_name for each in self.systems for address in each.sentinels}
         with runtime.new_selector() as selector:
-            for address, link in links.items():
-                try:
-                    if link.connection is not None:
-                        question = Question(
-                            link.info, address in names, address in in_clusters, names.get(address, ""),
-                            link.info_before, self.is_thorough,
-                        )  # fmt: skip
-                        link.send(self.requests(address, in_clusters), self.probes, question)
-                        selector.register(link.connection.socket, selectors.EVENT_READ, link)
-                except Unreachable as error:
-                    link.fail(error.reason, error.cause, 0.0)
-            began, left = runtime.monotonic(), self.timeout_s
-            while selector.get_map() and left > 0:
-                are_slow = all(key.data.is_slow for key in selector.get_map().values())
-                left = max(began + (SLOW_WAIT_S if are_slow else self.timeout_s) - runtime.monotonic(), 0)
-                for key, _ in selector.select(left):
-                    link = key.data
-                    assert link.connection is not None
-                    try:
-                        if (answer := link.receive(link.connection)) is None:
-                            continue
-                        answers[link.address], link.waiting_since = answer, None
-                    except Unreachable as error:
-                        link.fail(error.reason, error.cause, 0.0)
-                    selector.unregister(key.fileobj)
+            self.send_requests(links, selector)
+            answers = self.receive_answers(selector)
             late = [key.data for key in selector.get_map().values()]
         for link in late:
             link.run_in_background(self.pool, link.receive_late)
         return {address: link.outcome(answers.get(address)) for address, link in links.items()}
+
+    def send_requests(self, links: dict[Address, MonitorLink], selector: selectors.BaseSelector) -> None:
+        """Begin a round on each open connection, and register it with the selector."""
+        in_clusters = self.cluster_addresses()
+        names = {address: each.primary_name for each in self.systems for address in each.sentinels}
+        for address, link in links.items():
+            if link.connection is None:
+                continue
+            question = Question(
+                info=link.info,
+                is_sentinel=address in names,
+                is_in_cluster=address in in_clusters,
+                primary_name=names.get(address, ""),
+                before=link.info_before,
+                is_thorough=self.is_thorough,
+            )
+            try:
+                link.send(self.requests(address, in_clusters), self.probes, question)
+                selector.register(link.connection.socket, selectors.EVENT_READ, link)
+            except Unreachable as error:
+                link.fail(error.reason, error.cause, 0.0)
+
+    def receive_answers(self, selector: selectors.BaseSelector) -> dict[Address, Answer]:
+        """The answers that arrive in time. The links that are late stay registered."""
+        answers: dict[Address, Answer] = {}
+        began, left = runtime.monotonic(), self.timeout_s
+        while selector.get_map() and left > 0:
+            are_slow = all(key.data.is_slow for key in selector.get_map().values())
+            left = max(began + (SLOW_WAIT_S if are_slow else self.timeout_s) - runtime.monotonic(), 0)
+            for key, _ in selector.select(left):
+                link = key.data
+                assert link.connection is not None
+                try:
+                    if (answer := link.receive(link.connection)) is None:
+                        continue
+                    answers[link.address], link.waiting_since = answer, None
+                except Unreachable as error:
+                    link.fail(error.reason, error.cause, 0.0)
+                selector.unregister(key.fileobj)
+        return answers

@@ -141,7 +141,7 @@ class MonitorLink:
         self.background = connection, pool.submit(work, connection)
 
     def receive_late(self, connection: Connection) -> Answer:
-        """Raises Unreachable."""
+        """Wait for an answer that has missed its round. Raises Unreachable."""
         if not self.is_slow:  # an open connection does not show that its host has failed
             self.is_slow = True
             self.is_accepting = accepts_connections(self.address, self.access)
@@ -151,7 +151,7 @@ class MonitorLink:
         return answer
 
     def time_round_trips(self, limit_s: float, connection: Connection) -> None:
-        """Raises Unreachable."""
+        """Time a series of requests, for the next sample. Raises Unreachable."""
         series = round_trips.time_series(connection, limit_s)
         self.own.update(dict.fromkeys(("total_commands_processed", "cmdstat_info.calls"), series.requests))
         self.series = series
@@ -261,37 +261,49 @@ class MonitorLink:
         self.take_probe_replies()
         for words, reply in zip(self.requests, self.replies, strict=False):
             if isinstance(reply, ErrorReply):
-                if is_expired_login(reply):
-                    raise Unreachable(
-                        self.address, f"{LOGIN_REFUSED}: {text_of(reply.message)}", cause=ErrorCause.LOGIN
-                    )
-                if words == SLOWLOG_LEN and is_denial(reply.message):
-                    self.has_slow_log = False
-                if not answer.problem:
-                    answer.problem = reply.message.decode("utf-8", "replace")
-                    answer.cause = reply_cause(reply.message)
-            elif words == CLUSTER_NODES:
-                answer.cluster_nodes = text_of(reply)
-            elif words != SLOWLOG_LEN:
-                answer.fields.update((info := Info.parse(reply, self.address)).items())
-                if words[0] == "INFO" and info and not info.has_keyspace:
-                    answer.fields[NO_KEYSPACE] = "1"
-            elif answer.fields:
-                answer.fields["slowlog_length"] = text_of(reply)
+                self.take_error(answer, words, reply)
+            else:
+                self.take_reply(answer, words, reply)
         self.is_serving = bool(answer.fields)
         if answer.fields:
             answer.problem, answer.cause = "", None
-            answer.fields.update({OWN + name: str(count) for name, count in own.items()})
-            answer.fields[OWN_CLIENTS] = " ".join(sorted({self.client, *self.clients}))
-            if self.series is not None:
-                answer.fields[round_trips.FIELD], self.series = json.dumps(self.series), None
-            if self.refused_until:
-                answer.fields[REFUSED_UNTIL] = self.refused_until
-            for fields in self.probed.values():
-                answer.fields.update(fields)
-            answer.fields.update(self.certificate.fields)
+            self.add_own_fields(answer, own)
             self.info_before, self.info = self.info, Info(answer.fields)
         return answer
+
+    def take_error(self, answer: Answer, words: tuple[Word, ...], error: ErrorReply) -> None:
+        """Keep the first error of a round as its problem. Raises Unreachable if the login has expired."""
+        if is_expired_login(error):
+            reason = f"{LOGIN_REFUSED}: {text_of(error.message)}"
+            raise Unreachable(self.address, reason, cause=ErrorCause.LOGIN)
+        if words == SLOWLOG_LEN and is_denial(error.message):
+            self.has_slow_log = False
+        if not answer.problem:
+            answer.problem = error.message.decode("utf-8", "replace")
+            answer.cause = reply_cause(error.message)
+
+    def take_reply(self, answer: Answer, words: tuple[Word, ...], reply: Reply) -> None:
+        """Add the reply to one request to the answer."""
+        if words == CLUSTER_NODES:
+            answer.cluster_nodes = text_of(reply)
+        elif words != SLOWLOG_LEN:
+            answer.fields.update((info := Info.parse(reply, self.address)).items())
+            if words[0] == "INFO" and info and not info.has_keyspace:
+                answer.fields[NO_KEYSPACE] = "1"
+        elif answer.fields:
+            answer.fields["slowlog_length"] = text_of(reply)
+
+    def add_own_fields(self, answer: Answer, own_counts: dict[str, int]) -> None:
+        """Add what the monitor knows beside INFO: its own requests and connections, and the probes' results."""
+        answer.fields.update({OWN + name: str(count) for name, count in own_counts.items()})
+        answer.fields[OWN_CLIENTS] = " ".join(sorted({self.client, *self.clients}))
+        if self.series is not None:
+            answer.fields[round_trips.FIELD], self.series = json.dumps(self.series), None
+        if self.refused_until:
+            answer.fields[REFUSED_UNTIL] = self.refused_until
+        for fields in self.probed.values():
+            answer.fields.update(fields)
+        answer.fields.update(self.certificate.fields)
 
     def count_own_requests(self) -> None:
         """Note what this round adds to the server's counters: its errors, and the probes."""

@@ -44,7 +44,7 @@ class PatientConnection(Connection):
 
 
 def accepts_connections(address: Address, access: Access) -> bool:
-    """Sends nothing. Behind a tunnel this cannot be tested, and is assumed."""
+    """Whether a connection can be opened; nothing is sent. Behind a tunnel this cannot be tested, and is assumed."""
     if not access.via:
         try:
             Channel(address, replace(access, tls=None), CONNECT_TIMEOUT_S).close()

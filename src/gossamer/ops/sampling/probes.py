@@ -33,14 +33,14 @@ class UnknownForm(Exception):
 
 
 def entries_of(reply: Reply) -> list[Reply]:
-    """Raises UnknownForm."""
+    """The elements of a reply that must be a list. Raises UnknownForm."""
     if not isinstance(reply, list):
         raise UnknownForm
     return reply
 
 
 def is_inspection(command: str) -> bool:
-    """`command` is a name such as `config|get` or `CONFIG GET`."""
+    """Whether a command, such as `config|get` or `CONFIG GET`, is one of INSPECTIONS."""
     return command.lower().replace(" ", "|").partition("|")[0] in INSPECTIONS
 
 
@@ -61,7 +61,10 @@ class Question:
 
 @dataclass(frozen=True)
 class Probe:
-    """`digest` turns the replies into a value for JSON. Between two runs, samples repeat the last result."""
+    """Requests that the monitor sends beside INFO, and the `digest` that turns their replies into a value for JSON.
+
+    Between two runs, samples repeat the last result.
+    """
 
     name: str
     subject: str  # what remains unchecked without it, such as "slow commands"
@@ -83,7 +86,7 @@ class Probe:
             return {REFUSAL + self.name: "the reply has an unknown form"}
 
     def result(self, node: NodeSample) -> Any:
-        """None if it is unknown. It must not be changed."""
+        """The result in a server's sample; None if it is unknown. It must not be changed."""
         if self.name not in node.parsed:
             text = node.fields.get(RESULT + self.name)
             node.parsed[self.name] = None if text is None else json.loads(text)

@@ -11,14 +11,22 @@ from gossamer.ops.sampling.probes import Probe, Question, Request
 from gossamer.ops.sampling.samples import NodeSample
 
 SETTING_NAMES: Final = (
-    "min-replicas-to-write", "min-replicas-max-lag", "repl-timeout", "repl-ping-replica-period", "repl-diskless-sync",
-    "client-output-buffer-limit", "masteruser", "cluster-node-timeout", "cluster-replica-validity-factor",
-    "cluster-voters", "replica-serve-stale-data",
-)  # fmt: skip
+    "min-replicas-to-write",
+    "min-replicas-max-lag",
+    "repl-timeout",
+    "repl-ping-replica-period",
+    "repl-diskless-sync",
+    "client-output-buffer-limit",
+    "masteruser",
+    "cluster-node-timeout",
+    "cluster-replica-validity-factor",
+    "cluster-voters",
+    "replica-serve-stale-data",
+)
 
 
 def setting_requests(question: Question) -> list[Request]:
-    """Only a server whose replication may be in trouble is asked."""
+    """The requests for the settings, if the server's replication may be in trouble."""
     info = question.info
     may_loop = (info.number("sync_full") or 0) > (info.number("connected_slaves") or 0)
     is_needed = may_loop or info.get("master_link_status") == "down" or "min_slaves_good_slaves" in info

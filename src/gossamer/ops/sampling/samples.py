@@ -122,7 +122,7 @@ class Sample:
 
     @cached_property
     def shards(self) -> dict[tuple[str, int], list[NodeSample]]:
-        """Only for a sample that is complete."""
+        """The servers by system and shard number. It is cached, so the sample must be complete."""
         return by_shard(self.nodes)
 
     def primary_of(self, node: NodeSample) -> NodeSample | None:

@@ -101,7 +101,7 @@ QUORUM: Final = Opinion(
 
 
 def sentinel_view(node: NodeSample) -> SentinelView | None:
-    """None if it is unknown, or the Sentinel does not watch the primary."""
+    """The view in a Sentinel's sample; None if it is unknown, or the Sentinel does not watch the primary."""
     if (result := VIEW.result(node)) is None:
         return None
     primary, replicas, peers = result

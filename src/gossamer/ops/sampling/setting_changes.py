@@ -62,7 +62,7 @@ def parsed(text: str) -> Info:
 
 
 def all_settings(node: NodeSample) -> Info:
-    """Empty if they are unknown."""
+    """The settings in a server's sample; empty if they are unknown."""
     return parsed(node.fields.get(FIELD, "{}"))
 
 

@@ -70,7 +70,10 @@ class SlowLogReader:
 
 @dataclass
 class SlowGroup:
-    """`key`, `client` and `server` are of the slowest entry, but `client` prefers a real one. All are printable."""
+    """Slow commands that are alike.
+
+    `key`, `client` and `server` are of the slowest entry, but `client` prefers a real one. All are printable.
+    """
 
     command: str
     prefix: str
@@ -85,7 +88,10 @@ class SlowGroup:
 
 
 def prefix_of(key: str) -> str:
-    """`user:17:cart` gives `user:*:cart`, `page:home` gives `page:*`, and `job-17` gives `job-*`."""
+    """The pattern of a key.
+
+    `user:17:cart` gives `user:*:cart`, `page:home` gives `page:*`, and `job-17` gives `job-*`.
+    """
     if versioned := DJANGO_KEY.fullmatch(key):
         start, name = versioned.groups()
         return start + (prefix_of(name) if ":" in name else DJANGO_VARIABLE.sub("*", name))

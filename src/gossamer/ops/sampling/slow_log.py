@@ -18,7 +18,7 @@ REPLICATION: Final = "replication"
 
 
 class SlowCommand(NamedTuple):
-    """`key` has one character for each byte (Latin-1); it is empty if the command has none."""
+    """One slow command. `key` has one character for each byte (Latin-1); it is empty if the command has none."""
 
     number: int  # rises with each entry, until the server restarts
     at: int  # by the server's clock, in seconds since the epoch
@@ -61,23 +61,30 @@ def name_and_key(words: Sequence[str]) -> tuple[str, str]:
     name, count = command_of(words)
     if not name:
         return words[0].upper(), ""
-    rest, key = list(words[count:]), ""
     if name in ("xread", "xreadgroup"):
-        skipped = 3 if name == "xreadgroup" else 0  # the group and the consumer may have any name
-        options = [word.lower() for word in rest[skipped:]]
-        rest = rest[skipped + options.index("streams") + 1 :] if "streams" in options else []
-        return name.upper(), rest[0] if rest else ""
-    for argument, word in zip(records()[name].get("arguments") or [], rest, strict=False):
+        return name.upper(), first_stream(name, words[count:])
+    return name.upper(), first_key(name, words[count:])
+
+
+def first_stream(name: str, arguments: Sequence[str]) -> str:
+    """The first key of XREAD or XREADGROUP; empty if there is none."""
+    skipped = 3 if name == "xreadgroup" else 0  # the group and the consumer may have any name
+    options = [word.lower() for word in arguments[skipped:]]
+    streams = arguments[skipped + options.index("streams") + 1 :] if "streams" in options else []
+    return streams[0] if streams else ""
+
+
+def first_key(name: str, arguments: Sequence[str]) -> str:
+    """The first key of a command, if only arguments with a fixed place precede it; otherwise empty."""
+    for argument, word in zip(records()[name].get("arguments") or [], arguments, strict=False):
         first = argument["arguments"][0] if argument["type"] == "block" else argument
-        if (first["type"] == "key" or first["name"] == "key") and not (
-            argument.get("token") or first.get("token")
-        ):
-            key = word
-            break
+        has_token = argument.get("token") or first.get("token")
+        if (first["type"] == "key" or first["name"] == "key") and not has_token:
+            return word
         has_fixed_place = not (argument.get("flags") or argument.get("token") or argument["type"] == "block")
         if not has_fixed_place or (argument["name"] == "numkeys" and not word.strip("0")):
             break
-    return name.upper(), key
+    return ""
 
 
 def large_reply_requests(question: Question) -> list[Request]:
@@ -92,7 +99,10 @@ LARGE_REPLIES: Final = Probe("large_replies", "the keys of large replies", large
 
 
 def slow_commands(node: NodeSample, log: Probe = SLOW_LOG) -> list[SlowCommand] | None:
-    """The latest first; None if they are unknown. On a replica, the primary's commands have the client REPLICATION."""
+    """The slow commands in a server's sample, the latest first; None if they are unknown.
+
+    On a replica, the primary's commands have the client REPLICATION.
+    """
     if (entries := log.result(node)) is None:
         return None
     link = f":{node.fields.get('master_port')}"  # the primary's host may be a name

@@ -55,15 +55,20 @@ def has_copying_client(nodes: Sequence[NodeSample]) -> bool:
     return any(clients_of(node).standby_tools for node in nodes)
 
 
+def would_answer(node: NodeSample) -> bool:
+    """Whether a server is a primary that would serve another connection."""
+    status = node.status
+    is_full = (node.number("connected_clients") or 0) >= (node.number("maxclients") or 0) * NEAR_LIMIT > 0
+    return status.is_primary and not (is_full or status.is_loading or status.quorum.is_unavailable)
+
+
 def first_primary(system: FollowedSystem, nodes: Sequence[NodeSample]) -> Address | None:
     """The primary of slot 0, if it has keys, and would answer another connection."""
     for node in nodes:
-        status = node.status
         has_slot = node.info.get("cluster_state") == "ok" and any(first == 0 for first, _ in node.slots)
         if node.role != PRIMARY or "db0" not in node.fields or (system.kind == "cluster" and not has_slot):
             continue
-        is_full = (node.number("connected_clients") or 0) >= (node.number("maxclients") or 0) * NEAR_LIMIT > 0
-        if status.is_primary and not (is_full or status.is_loading or status.quorum.is_unavailable):
+        if would_answer(node):
             return next((each for each in system.addresses() if str(each) == node.address), None)
     return None
 
@@ -93,7 +98,8 @@ class SiteWatch:
             self.report(unknown_status(str(error)))
             if isinstance(error, Refused) and error.is_denial():
                 self.denied_until_s = runtime.monotonic() + DENIED_PAUSE_S
-                self.denied_by += [error.address] * (error.code() == "NOPERM")
+                if error.code() == "NOPERM":
+                    self.denied_by.append(error.address)
                 self.fields = self.fields or {REFUSAL + STANDBY.name: error.text}
             self.source.close()
         if not self.is_site:
@@ -111,14 +117,20 @@ class SiteWatch:
         if self.attempt is not None and now - self.began_s > OVERDUE_S:
             self.report(unknown_status(TIMED_OUT))
         elif self.attempt is None and now - self.began_s >= READ_PAUSE_S and now >= self.denied_until_s:
-            if self.is_site or has_copying_client(nodes):
-                self.attempt, self.began_s = pool.submit(self.read, None), now
-            elif now - self.began_s >= LOOK_PAUSE_S and is_default_user(system.target):
-                if primary := first_primary(system, nodes):
-                    self.attempt, self.began_s = pool.submit(self.read, primary), now
+            self.begin_reading(system, nodes, pool, now)
         if is_first and self.is_expected and self.attempt is not None:
             runtime.wait_for_futures([self.attempt], FIRST_WAIT_S)  # there may be only one sample
         store(nodes, self.fields)
+
+    def begin_reading(
+        self, system: FollowedSystem, nodes: Sequence[NodeSample], pool: GrowingPool, now: float
+    ) -> None:
+        """Read the status of a known site. For another system, look only now and then whether it has become one."""
+        if self.is_site or has_copying_client(nodes):
+            self.attempt, self.began_s = pool.submit(self.read, None), now
+        elif now - self.began_s >= LOOK_PAUSE_S and is_default_user(system.target):
+            if primary := first_primary(system, nodes):
+                self.attempt, self.began_s = pool.submit(self.read, primary), now
 
     def close(self) -> None:
         if self.attempt is None:

@@ -19,7 +19,10 @@ from gossamer.ops.sampling.signs_of_life import heard_on_bus
 def unrelated_in_replication(
     statuses: Mapping[Address, ReplicationStatus], earlier: Sequence[Address]
 ) -> list[Address]:
-    """If two servers contradict each other, the first is believed. Those found `earlier` stay until they join."""
+    """The addresses at which a server answers that is no part of this primary's and replicas' system.
+
+    If two servers contradict each other, the first is believed. Those found `earlier` stay until they join.
+    """
     ours = [status for address, status in statuses.items() if address not in earlier]
     found = [
         address
@@ -54,7 +57,10 @@ def expects_another(view: ReplicationStatus, address: Address, status: Replicati
 
 
 def is_heard_on_bus(node: DiscoveredNode, views: Sequence[tuple[str, float]]) -> bool:
-    """`views` are replies to CLUSTER NODES, each with its server's time in milliseconds."""
+    """Whether a node answers the pings of another one.
+
+    `views` are replies to CLUSTER NODES, each with its server's time in milliseconds.
+    """
     for text, now_ms in views:
         lines = "\n".join(line for line in text.split("\n") if line.startswith(node.node_id))
         with suppress(Unreachable):  # an invalid reply is no evidence
