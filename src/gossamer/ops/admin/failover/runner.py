@@ -35,6 +35,7 @@ def run_failover(session: Session, target: Target, request: FailoverRequest) -> 
     run = FailoverRun(session, target, request, FailoverJournal(session, target))
     last_change: Plan | None = None
     primary: Address | None = None
+    session.document.update(result_fields(last_change, primary))
     with closing(failover_plans(run)) as plans:
         for plan in plans:
             if isinstance(plan, NothingToDo):
