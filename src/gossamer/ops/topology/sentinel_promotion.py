@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, address_in, pairs, text_of
 from gossamer.ops.common.discovery import as_list, read_sentinel
+from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
@@ -274,7 +275,8 @@ class SentinelPromotion:
                 raise Stop(
                     f"[ERR] {self.sentinel} does not answer ({error.reason}), and may have begun the failover. If "
                     f"that ends after the pause of {old} ({self.pause_s:.0f} s), later writes may be lost. "
-                    "Run the same command again."
+                    "Run the same command again.",
+                    hint=NO_HINT,
                 ) from None
             is_replaced = new != old and not status_of(server, "replication").is_replica
             if is_replaced:

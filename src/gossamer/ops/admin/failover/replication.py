@@ -37,7 +37,6 @@ from gossamer.ops.cluster.quorum_checks import quorum_of, wait_until_serving
 from gossamer.ops.cluster.takeover import read_candidate
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Unreachable
-from gossamer.ops.common.discovery import OTHER_SERVER
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -98,7 +97,7 @@ class ReplicationPlanner:
         if self.request.to:
             named.append(self.request.to)
         named += [earlier.successor, *earlier.followers] if earlier else self.silent
-        named += [node.address for node, why in opened.absent if why != OTHER_SERVER]
+        named += [node.address for node, _ in opened.absent if not opened.is_unrelated(node)]
         run_ids = earlier.run_ids if earlier else ()
         self.silent = add_named(self.session.connect, target.access, opened, named, run_ids)
 

@@ -12,7 +12,7 @@ from gossamer.ops.admin.failover.last_handover import has_sentinels
 from gossamer.ops.admin.failover.plan import FailoverRun
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import discover, next_hello
-from gossamer.ops.common.session import ERROR_MARK, Stop, stop_on
+from gossamer.ops.common.session import Stop, stop_on, without_error_marks
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Target
 from gossamer.ops.topology.sentinel_promotion import primary_by
@@ -56,7 +56,7 @@ def find_sentinel_of_orphans(run: FailoverRun, opened: OpenSystem) -> Target | N
             require_stopped(run, [node.address for node, _ in watched.absent], run.target.access)
             replicas = watched.system.shards[0].replicas
     except (Stop, Refused, Unreachable) as error:
-        run.session.print_line(f"*** Going on without the Sentinels: {str(error).removeprefix(ERROR_MARK)}")
+        run.session.print_line(f"*** Going on without the Sentinels: {without_error_marks(str(error))}")
         return None
     reached = [opened.find(node.address) for node in replicas if "s_down" not in node.flags]
     return watcher if all(server in reached for server in opened.servers) else None
