@@ -198,8 +198,9 @@ def test_a_replica_that_awaits_an_older_snapshot_is_detached(stack, product):
     primary.arguments += ["--repl-diskless-sync-delay", "600"]
     primary.start()
     primary.wait_for_info(connected_slaves=1)
-    ProcessOperator([primary, replica]).follow(plans_at_once(at(primary)))
-    do(primary, "CONFIG SET repl-diskless-sync-delay 0")
+    # The step with this condition comes between the save and the return of the replica.
+    ends_delay = {"no-later-copy": lambda: do(primary, "CONFIG SET repl-diskless-sync-delay 0")}
+    ProcessOperator([primary, replica], ends_delay).follow(plans_at_once(at(primary)))
     check_keys(primary, replica)
 
 

@@ -29,9 +29,9 @@ def steps_for(kind, server):
 
 
 def follow(steps, server):
-    """The tasks concern the application."""
-    by_hand = dict.fromkeys(["stop-deleting-client", "deny-flushes"], lambda: None)
-    ProcessOperator([server], by_hand).follow([{"steps": steps}])
+    """The conditional tasks concern the application."""
+    own = [step for step in steps if not (step["condition"] and (step["action"] or {}).get("task"))]
+    ProcessOperator([server]).follow([{"steps": own}])
 
 
 @pytest.mark.sample(3)
