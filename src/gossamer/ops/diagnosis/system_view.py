@@ -150,7 +150,7 @@ class SystemWindow:
             return 0
         return sum(count for code, count in self.window.errors(node).items() if code in codes)
 
-    def suffering(self, nodes: Iterable[NodeSample], *codes: str) -> str:
+    def errors_sentence(self, nodes: Iterable[NodeSample], *codes: str) -> str:
         """A sentence, after a space, about the errors that clients get; empty if they get none."""
         count = sum(self.errors(node, *codes) for node in nodes)
         if not count:
@@ -181,7 +181,7 @@ def host_and_port(address: str) -> tuple[str, int]:
     return parsed.path or parsed.host, 0 if parsed.path else parsed.port
 
 
-def on_each(
+def request_steps(
     addresses: Iterable[str], text: str, *request: object, condition: Condition | None = None
 ) -> tuple[Step, ...]:
     """The steps that send one request to each of these servers."""
@@ -191,7 +191,7 @@ def on_each(
     )
 
 
-def in_file(node: NodeSample) -> tuple[Step, ...]:
+def configuration_file_steps(node: NodeSample) -> tuple[Step, ...]:
     """The step that keeps a changed setting for the next start; none if the server has no configuration file."""
     if not node.info.get("config_file"):
         return ()

@@ -57,7 +57,7 @@ def absent_primary_steps(
     situation: Situation, primary: NodeSample, replicas: Sequence[NodeSample]
 ) -> list[Step]:
     if (quorum := Membership(primary, situation.sample)).lacks_majority():
-        return quorum.regaining_majority()
+        return quorum.majority_steps()
     if any(map(is_member, replicas)):
         return member_steps(situation, primary, replicas)
     if primary.state == UNKNOWN or any(map(hears_primary, replicas)):

@@ -10,7 +10,7 @@ from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.recovery.role_steps import copy_files_step, sentinel_reset_steps, start_step
 from gossamer.ops.diagnosis.recovery.situation import Situation
-from gossamer.ops.diagnosis.rules.departed_nodes import giving_up
+from gossamer.ops.diagnosis.rules.departed_nodes import remove_node_steps
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, SENTINEL, NodeSample
 
@@ -59,12 +59,12 @@ def return_steps(situation: Situation, node: NodeSample) -> list[Step]:
         ]
     quorum = Membership(node, situation.sample)
     if quorum.lacks_majority() and node.address in quorum.missing:
-        return quorum.regaining_majority()
+        return quorum.majority_steps()
     steps = keep_files_steps(node, shard)
     if situation.topology == "cluster":
         steps += [start_step(node), *remove_spare_steps(situation, node)]
     elif quorum.has_primary():
-        steps += quorum.returning(node)
+        steps += quorum.return_steps(node)
     else:
         finds_role = any(each.status.quorum.is_self_electing for each in shard)
         steps.append(start_step(node, None if finds_role else primary))
@@ -102,4 +102,4 @@ def remove_spare_steps(situation: Situation, node: NodeSample) -> list[Step]:
     if any(each.slots and not each.fields for each in shard):
         return []
     replicas = [each for each in shard if str(each.status.primary) == node.address]
-    return giving_up(node, replicas, situation.nodes.values())
+    return remove_node_steps(node, replicas, situation.nodes.values())

@@ -16,7 +16,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
 )
 from gossamer.ops.diagnosis.rules.departed_nodes import has_left
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, in_file
+from gossamer.ops.diagnosis.system_view import SystemWindow, configuration_file_steps
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -25,7 +25,7 @@ def completion_steps(system: SystemWindow, members: Membership) -> list[Step]:
     """The steps that bring the missing members of a quorum back, or add new ones."""
     status, best = members.status, members.best
     if members.lacks_majority():
-        return members.regaining_majority()
+        return members.majority_steps()
     if status.is_self_electing and not members.has_primary():
         return connection_steps(members)
     steps = [
@@ -56,7 +56,7 @@ def growth_steps(system: SystemWindow, members: Membership) -> list[Step]:
     """The steps for a quorum that has too few members to serve."""
     if members.status.is_self_electing:
         unseen = [each for each in map(str, members.status.listed()) if each not in members.nodes]
-        return [step for each in unseen for step in members.returning(members.node_at(each))]
+        return [step for each in unseen for step in members.return_steps(members.node_at(each))]
     eligible = [each for each in members.shard if not each.fields or "gossamer_version" in each.fields]
     steps = []
     for node in eligible:
@@ -69,7 +69,10 @@ def growth_steps(system: SystemWindow, members: Membership) -> list[Step]:
 
 def enable_quorum_steps(replica: NodeSample) -> list[Step]:
     command = cli_command(replica.address, "CONFIG", "SET", "appendonly", "yes", "durability", "quorum")
-    return [Step(f"Let {replica.address} take part in the quorum", command), *in_file(replica)]
+    return [
+        Step(f"Let {replica.address} take part in the quorum", command),
+        *configuration_file_steps(replica),
+    ]
 
 
 def is_absent_member(system: SystemWindow, node: NodeSample) -> bool:
@@ -97,7 +100,7 @@ def attachment_steps(system: SystemWindow, members: Membership, address: str) ->
 def detached_replica_steps(members: Membership, node: NodeSample) -> list[Step]:
     """The steps for a member outside a cluster that does not follow its primary."""
     if not node.fields:
-        return members.returning(node)
+        return members.return_steps(node)
     if node.status.quorum.group not in ("", members.status.group):
         return [copy_files_step(node, SAVE), *emptying_steps("end its part in another quorum", [node])]
     backup = save_steps(node) if node.address in members.missing else ()

@@ -92,7 +92,7 @@ class Membership:
     def is_removable(self, address: str) -> bool:
         return self.status.is_serving and address in self.missing[: len(self.status.members) - MEMBERS_MIN]
 
-    def regaining_majority(self) -> list[Step]:
+    def majority_steps(self) -> list[Step]:
         """The steps for a quorum that lacks its majority."""
         survivors = sorted(
             each.address for each in self.shard if each.status.quorum.group == self.status.group
@@ -126,7 +126,7 @@ class Membership:
             ),
         ]
 
-    def returning(self, node: NodeSample) -> list[Step]:
+    def return_steps(self, node: NodeSample) -> list[Step]:
         """The steps for a server that is down, outside a cluster, while the quorum has a primary."""
         address = node.address
         primary = None if self.status.is_self_electing else self.best

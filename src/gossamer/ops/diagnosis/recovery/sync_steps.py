@@ -14,7 +14,7 @@ from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.server_log import FILES, REPLICATION_LINK, log_name, logged_error
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import on_each
+from gossamer.ops.diagnosis.system_view import request_steps
 from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import NodeSample, version_of
 from gossamer.ops.sampling.setting_changes import all_settings
@@ -43,7 +43,7 @@ def sync_loop_remedy(replica: Server, upstream: NodeSample) -> tuple[str, list[S
         return output_buffer_remedy(upstream)
     if short:
         cause = f"repl-timeout is only {timeouts[short[0]]} s on {short[0]}."
-        return cause, list(on_each(short, "Raise the timeout", "CONFIG", "SET", "repl-timeout", 300))
+        return cause, list(request_steps(short, "Raise the timeout", "CONFIG", "SET", "repl-timeout", 300))
     return logged_remedy(replica)
 
 

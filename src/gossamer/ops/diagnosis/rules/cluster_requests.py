@@ -55,7 +55,7 @@ def open_slots(system: SystemWindow) -> Iterator[Finding]:
             system.place(*views),
             f"Open slots: {listed(slot for view in views.values() for slot in view.open_slots)}",
             "A migration was interrupted: no key is moving. Multi-key commands on these slots may fail."
-            + system.suffering(system.servers, "TRYAGAIN"),
+            + system.errors_sentence(system.servers, "TRYAGAIN"),
             steps=(close_slots_step(system, next(iter(views))),),
             explains=("TRYAGAIN",),
             leads_to=("redirects",),
@@ -106,7 +106,7 @@ def misdirected_requests(system: SystemWindow) -> Iterator[Finding]:
             CROSSSLOT,
             system.place(),
             "Commands fail because their keys are in different slots",
-            f"On {listed(node.address for node in refusing)}.{system.suffering(refusing, 'CROSSSLOT')}",
+            f"On {listed(node.address for node in refusing)}.{system.errors_sentence(refusing, 'CROSSSLOT')}",
             who=system.senders(refusing[0], system.refused_commands(refusing[0])),
             steps=(Step(text, Task("use-hash-tags")),),
             explains=("CROSSSLOT",),
@@ -126,7 +126,7 @@ def redirects_finding(system: SystemWindow, redirecting: Sequence[NodeSample]) -
         REDIRECTS,
         system.place(),
         "Clients keep sending commands to the wrong node",
-        why + system.suffering(redirecting, "MOVED"),
+        why + system.errors_sentence(redirecting, "MOVED"),
         who=system.senders(first, system.refused_commands(first)),
         steps=(Step("Use a cluster client that refreshes its map of slots", Task("use-cluster-client")),),
     )

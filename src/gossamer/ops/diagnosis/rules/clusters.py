@@ -125,7 +125,7 @@ def unassigned_slots_finding(system: SystemWindow) -> Finding:
             "all-nodes-met", "Unless they are for nodes that CLUSTER MEET has yet to introduce"
         ),
     )
-    return uncovered_finding(system, why + system.suffering(system.servers, CLUSTERDOWN), [step])
+    return uncovered_finding(system, why + system.errors_sentence(system.servers, CLUSTERDOWN), [step])
 
 
 @system_rule(rank=660, topology="cluster")
@@ -150,7 +150,7 @@ def cluster_down(system: SystemWindow) -> Iterator[Finding]:
         CLUSTER_DOWN,
         system.place(),
         f"{len(failing)} of {number_of(len(system.servers), 'node refuses', 'nodes refuse')} commands with CLUSTERDOWN",
-        f"For {node.address}, {reasons}.{system.suffering(failing, CLUSTERDOWN)}",
+        f"For {node.address}, {reasons}.{system.errors_sentence(failing, CLUSTERDOWN)}",
         steps=(
             Step(
                 "Compare the nodes' views",
@@ -229,7 +229,7 @@ def blocked_bus_finding(system: SystemWindow, address: str, waits: BusWaits) -> 
         CLUSTER_BUS,
         system.place(address),
         "The cluster bus to this node is blocked",
-        why + system.suffering(system.servers, CLUSTERDOWN),
+        why + system.errors_sentence(system.servers, CLUSTERDOWN),
         since=system.now - max(waits.values()),
         steps=(
             *backup,
@@ -291,7 +291,7 @@ def unknown_nodes_finding(system: SystemWindow, views: Mapping[str, ClusterView]
         system.place(),
         "Not all nodes know each other",
         f"{listed(views)} does not know {listed(unknown)}, as after CLUSTER FORGET or a reset."
-        + system.suffering(system.servers, CLUSTERDOWN),
+        + system.errors_sentence(system.servers, CLUSTERDOWN),
         steps=steps,
         explains=(CLUSTERDOWN, "MOVED"),
         leads_to=("cluster-down", "slots", "redirects"),
@@ -375,7 +375,7 @@ def blocked_failover_finding(
         FAILOVER_BLOCKED,
         Place.of(node),
         "The primary is down, and the cluster does not replace it",
-        why + system.suffering(system.servers, CLUSTERDOWN),
+        why + system.errors_sentence(system.servers, CLUSTERDOWN),
         since=system.now - pending_s if pending_s else max(map(unlinked_since, replicas), default=0.0),
         explains=(CLUSTERDOWN, "MOVED"),
         leads_to=("down", "cluster-down", "cut-off", "redirects"),

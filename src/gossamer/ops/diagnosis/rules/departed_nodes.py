@@ -13,7 +13,7 @@ from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Pla
 from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, on_each
+from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, request_steps
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -145,7 +145,7 @@ def lost_identity_finding(system: SystemWindow) -> Finding:
     else:
         members = [node.address for node in system.servers]
         for node_id in sorted(owners):  # `cluster forget` refuses an owner of slots
-            steps += on_each(members, "Forget its old ID", "CLUSTER", "FORGET", node_id)
+            steps += request_steps(members, "Forget its old ID", "CLUSTER", "FORGET", node_id)
         steps += [
             Step("Let it join with its keys", meet_command(system, UNKNOWN_SERVER, seed)),
             Step(
@@ -181,7 +181,9 @@ def lone_node_finding(system: SystemWindow, node: NodeSample) -> Finding:
     return uncovered_finding(system, why, steps)
 
 
-def giving_up(dead: NodeSample, replicas: Sequence[NodeSample], nodes: Collection[NodeSample]) -> list[Step]:
+def remove_node_steps(
+    dead: NodeSample, replicas: Sequence[NodeSample], nodes: Collection[NodeSample]
+) -> list[Step]:
     """The alternative to starting a node without slots: removing it. There is none unless a member answers."""
     seed = next((each.address for each in nodes if each.fields and not has_left(each)), None)
     if seed is None:

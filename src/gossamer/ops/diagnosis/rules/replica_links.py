@@ -19,7 +19,7 @@ from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.server_log import REPLICATION_LINK, log_name, logged_error
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, in_file, listed
+from gossamer.ops.diagnosis.system_view import SystemWindow, configuration_file_steps, listed
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import settings_of
@@ -113,7 +113,7 @@ def link_finding(
     facts: tuple[object, ...] = (),
 ) -> Finding:
     """A finding for a replica's link, which is critical if clients get errors. It begins when the link was lost."""
-    suffering = system.suffering([node], "MASTERDOWN")
+    suffering = system.errors_sentence([node], "MASTERDOWN")
     return Finding(
         CRITICAL if suffering and not system.has_new_role(node.shard) else severity,
         kind,
@@ -283,14 +283,17 @@ def login_fault(
 
 
 def masterauth_steps(node: NodeSample, text: str, value: str | Secret) -> list[Step]:
-    return [Step(text, cli_command(node.address, "CONFIG", "SET", "masterauth", value)), *in_file(node)]
+    return [
+        Step(text, cli_command(node.address, "CONFIG", "SET", "masterauth", value)),
+        *configuration_file_steps(node),
+    ]
 
 
 def missing_rights(primary: NodeSample, user: str | None, refused: Sequence[str]) -> tuple[str, list[Step]]:
     """The cause and the repair if a replica's user lacks rights. `user` is None if we may not read `masteruser`."""
     why = f"{primary.address} denies {' and '.join(map(str.upper, refused))} to its user {user or '(masteruser)'}."
     rights = cli_command(primary.address, "ACL", "SETUSER", user or "USER", "+psync", "+replconf", "+ping")
-    return why, [Step("Allow the commands of a replica", rights), *in_file(primary)]
+    return why, [Step("Allow the commands of a replica", rights), *configuration_file_steps(primary)]
 
 
 def unlisted_refused_login(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:

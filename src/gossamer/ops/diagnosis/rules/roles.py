@@ -222,7 +222,7 @@ def no_primary(system: SystemWindow) -> Iterator[Finding]:
         NO_PRIMARY,
         Place(system.name),
         "No server is the primary",
-        f"{loop}. All writes are refused.{system.suffering(servers, 'READONLY')}",
+        f"{loop}. All writes are refused.{system.errors_sentence(servers, 'READONLY')}",
         max(map(unlinked_since, servers)),
         explains=("READONLY", "MASTERDOWN", "NOMASTERLINK"),
         leads_to=("cut-off", "readonly", "sentinel-primary", "sentinel-down", "no-candidate"),
@@ -318,7 +318,7 @@ def refused_writes(system: SystemWindow, node: NodeSample, good: int, needed: in
         "The primary refuses all writes, because it has too few replicas",
         f"min-replicas-to-write is {needed or 'not met'}, "
         f"and {number_of(good, 'replica is', 'replicas are')} online and within min-replicas-max-lag."
-        f"{missing_replicas(system, node, lag_max_s or 10)}{system.suffering([node], 'NOREPLICAS')}",
+        f"{missing_replicas(system, node, lag_max_s or 10)}{system.errors_sentence([node], 'NOREPLICAS')}",
         since=max([*lost_since, *late_since], default=0.0),
         steps=[*bring_back_steps(node), without_replicas],
         explains=("NOREPLICAS",),
@@ -400,7 +400,7 @@ def refusing_replica(system: SystemWindow, node: NodeSample) -> Finding | None:
         READONLY,
         Place.of(node),
         "Clients write to a replica",
-        f"It replicates {node.status.primary}.{system.suffering([node], code)}",
+        f"It replicates {node.status.primary}.{system.errors_sentence([node], code)}",
         who=system.senders(node, system.refused_commands(node)),
         steps=steps,
         explains=(code,),

@@ -20,7 +20,7 @@ from gossamer.ops.diagnosis.rules.sentinels import (
     sentinel_addresses,
 )
 from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, listed, on_each
+from gossamer.ops.diagnosis.system_view import SystemWindow, listed, request_steps
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import SETTINGS
@@ -68,7 +68,7 @@ def server_login_finding(system: SystemWindow, views: Sequence[SentinelView]) ->
     elif includes_primary:
         cause = "The Sentinels' auth-pass or auth-user is wrong or missing."
         request = ("SENTINEL", "SET", system.sample.primary_name, "auth-pass", SERVER_PASSWORD)
-        steps = on_each(sentinels, "Set the password", *request)
+        steps = request_steps(sentinels, "Set the password", *request)
     else:
         cause = "The Sentinels use one password for all servers, and these have another."
         steps = (Step(f"Give {listed(addresses)} the password and users of the primary", Task("copy-users")),)
@@ -103,7 +103,7 @@ def peer_login_finding(system: SystemWindow, views: Sequence[SentinelView]) -> F
         since=system.now - max(each.silent_s for each in refusers),
         steps=(
             Step("Give them the same", Task("share-password"), condition=differ),
-            *on_each(sentinels, "Set their common password", *request),
+            *request_steps(sentinels, "Set their common password", *request),
         ),
         leads_to=CONSEQUENCES,
         variant="peers",
@@ -125,7 +125,7 @@ def grant_steps(servers: Sequence[NodeSample]) -> tuple[Step, ...]:
         if "gossamer_version" in node.fields:  # it also denies the channel to a user who lacks only REPLICAOF
             channel = f"({channel} +publish +subscribe)"
         rights = [*RIGHTS, channel] if node.address in denying_channel else RIGHTS
-        steps += on_each(
+        steps += request_steps(
             [node.address], "Give the Sentinels' user its rights", "ACL", "SETUSER", user, *rights
         )
     return tuple(steps)
@@ -201,7 +201,7 @@ def refused_promotion_finding(system: SystemWindow, replica: NodeSample) -> Find
             renamed = command = "CONFIG"
         cause = f"{renamed} is probably renamed or disabled there (rename-command)."
         request = ("SENTINEL", "SET", system.sample.primary_name, "rename-command", command, "NEW-NAME")
-        steps = on_each(sentinel_addresses(system.sentinel_views), "Set the new name", *request)
+        steps = request_steps(sentinel_addresses(system.sentinel_views), "Set the new name", *request)
     return Finding(
         CRITICAL,
         SENTINEL_COMMANDS,

@@ -21,7 +21,7 @@ from gossamer.ops.diagnosis.rules.sentinels import (
     sentinel_addresses,
 )
 from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, in_file, listed, on_each
+from gossamer.ops.diagnosis.system_view import SystemWindow, configuration_file_steps, listed, request_steps
 from gossamer.ops.sampling.samples import DEAD, REPLICA, SENTINEL, SLOW, NodeSample
 from gossamer.ops.sampling.sentinel_views import (
     NO_QUORUM,
@@ -119,7 +119,7 @@ def too_few_sentinels_steps(system: SystemWindow, views: Sequence[SentinelView])
     if known > 1 and is_complete and all(len(view.peers) + 1 == known for view in views):
         no_more = Condition("no-more-sentinels", "Unless more Sentinels run or will be started")
         request = ("SENTINEL", "SET", system.sample.primary_name, "quorum", known // 2 + 1)
-        return list(on_each(sentinel_addresses(views), "Lower the quorum", *request, condition=no_more))
+        return list(request_steps(sentinel_addresses(views), "Lower the quorum", *request, condition=no_more))
     return [
         Step("Start more Sentinels", AddSentinels()),
         Step(
@@ -178,7 +178,10 @@ def missing_candidate(system: SystemWindow, view: SentinelView, primary: NodeSam
     if without_priority:
         best = successor_among(without_priority).best
         request = ("CONFIG", "SET", "replica-priority", 100)
-        steps = [*on_each([best.address], "Allow a promotion", *request), *in_file(best)]
+        steps = [
+            *request_steps([best.address], "Allow a promotion", *request),
+            *configuration_file_steps(best),
+        ]
     elif system.is_switching(primary.shard):
         return
     else:

@@ -17,7 +17,7 @@ from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.addresses import ANNOUNCED
 from gossamer.ops.diagnosis.rules.replica_links import LOGIN_ERRORS, STALL_MIN_S
 from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, on_each
+from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, request_steps
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, REPLICA, NodeSample
 from gossamer.ops.sampling.sentinel_views import (
     UNKNOWN_NAME,
@@ -86,7 +86,7 @@ def monitor_steps(
     request = ("SENTINEL", "MONITOR", system.sample.primary_name, host, port, quorum)
     needs_options = Condition("needs-options", "If these Sentinels need auth-pass or other options")
     return (
-        *on_each(sentinels, "Watch the primary", *request, condition=condition),
+        *request_steps(sentinels, "Watch the primary", *request, condition=condition),
         Step("Set them with SENTINEL SET", Task("set-sentinel-options"), condition=needs_options),
     )
 
@@ -233,7 +233,9 @@ def correction_steps(
             return *map(stop_step, silent), Step(f"Have the Sentinels accept {primary.address}", command)
     sentinels = sentinel_addresses(wrong)
     return (
-        *on_each(sentinels, "Remove the wrong address", "SENTINEL", "REMOVE", system.sample.primary_name),
+        *request_steps(
+            sentinels, "Remove the wrong address", "SENTINEL", "REMOVE", system.sample.primary_name
+        ),
         *monitor_steps(system, sentinels, primary),
     )
 
