@@ -290,8 +290,8 @@ def test_the_digest_of_many_clients_is_small():
 
 
 def test_a_command_names_a_server_in_the_way_that_the_shell_takes():
-    assert cli_command("[::1]:7", "PING") == "`gossamer cli -h ::1 -p 7 PING`"
-    assert cli_command("/run/a:1", "PING") == "`gossamer cli -s /run/a:1 PING`"
+    assert str(cli_command("[::1]:7", "PING")) == "`gossamer cli -h ::1 -p 7 PING`"
+    assert str(cli_command("/run/a:1", "PING")) == "`gossamer cli -s /run/a:1 PING`"
 
 
 @pytest.mark.processes
