@@ -171,29 +171,40 @@ def line_without_login(command: Command, sites: Sequence[Target]) -> str:
 
 
 def line_with_login(command: Command, sites: Sequence[Target]) -> str:
-    """The command with the options that its sites share. A site that needs others is @NAME or a URL."""
-    entries = [entry for site in sites if (entry := site.access.entry) and is_whole_entry(site, command)]
+    """The command with the logins of its sites: as options if they share one, unless @NAME is enough."""
     is_uniform = all(site.access == sites[0].access for site in sites)
-    has_only_names = entries and len(entries) == sum(bool(site.seeds) for site in sites)
-    if is_uniform and not has_only_names:
-        named_sites = [with_certificate_names(site, command) for site in sites]
-        servers: list[Argument] = [
-            server if named == site and not site.name else target_text(named)
-            for site, named, server in zip(sites, named_sites, command.servers(), strict=True)
-        ]
-        addresses = [seed for site in named_sites for seed in site.seeds]
-        return command_line(command, servers, words_for(command, sites[0].access, addresses))
+    are_entries = [is_whole_entry(site, command) for site in sites if site.seeds]
+    if is_uniform and not (are_entries and all(are_entries)):
+        return line_with_options(command, sites)
+    return line_with_own_logins(command, sites)
+
+
+def line_with_options(command: Command, sites: Sequence[Target]) -> str:
+    """The command with addresses, and the access of its sites as options."""
+    servers: list[Argument] = []
+    addresses: list[Address] = []
+    for site, server in zip(sites, command.servers(), strict=True):
+        named = with_certificate_names(site, command)
+        servers.append(server if named == site and not site.name else target_text(named))
+        addresses += named.seeds
+    return command_line(command, servers, words_for(command, sites[0].access, addresses))
+
+
+def line_with_own_logins(command: Command, sites: Sequence[Target]) -> str:
+    """The command with @NAME or a URL for each site, and the options that apply to all of them."""
+    entries = [entry for site in sites if (entry := site.access.entry) and is_whole_entry(site, command)]
     shared = entries[0].given if entries else shared_access(sites[0].access, sites[1].access)
-    servers = []
+    shared_password = shared.password or os.environ.get(PASSWORD_VARIABLE)
+    servers: list[Argument] = []
+    addresses: list[Address] = []
     for site, server, variable in zip(sites, command.servers(), SITE_PASSWORDS, strict=False):
+        addresses += site.seeds
         if site.access.entry is not None and is_whole_entry(site, command):
             servers.append(f"@{site.access.entry.name}")
         elif site.seeds:
-            is_shared = site.access.password == (shared.password or os.environ.get(PASSWORD_VARIABLE))
-            servers.append(site_url(site, "" if is_shared else variable))
+            servers.append(site_url(site, "" if site.access.password == shared_password else variable))
         else:
             servers.append(server)
-    addresses = [seed for site in sites for seed in site.seeds]
     return command_line(command, servers, words_for(command, shared, addresses))
 
 
