@@ -386,7 +386,7 @@ def set_together(server: InspectedServer, settings: Settings) -> None:
     try:
         server.call("CONFIG", "SET", *(word for pair in settings.items() for word in pair))
     except Refused as error:
-        if "wrong number of arguments" not in str(error).lower():
+        if "wrong number of arguments" not in error.text.lower():
             raise
         for name, value in settings.items():  # before Redis 7.0
             server.call("CONFIG", "SET", name, value)

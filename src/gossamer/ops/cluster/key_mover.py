@@ -22,6 +22,7 @@ from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.passwords import current, renewed
 from gossamer.ops.common.refusals import is_login_error
@@ -134,7 +135,8 @@ class KeyMover:
         # The source may know the target by another address than we do.
         address = next((n.address for n in source.known if n.node_id == target.node_id), target.address)
         if access.password and address != target.address and not access.allows(address):
-            raise Unreachable(address, NOT_ALLOWED)  # the source would send our password there
+            # The source would send our password there.
+            raise Unreachable(address, NOT_ALLOWED, cause=ErrorCause.NOT_ALLOWED)
         words: list[Word] = ["MIGRATE", address.host, address.port, "", source.database, self.timeout_ms]
         if replaces:
             words.append("REPLACE")
