@@ -73,8 +73,8 @@ class QuorumStatus:
         def text(name: str) -> str:
             return fields.get(f"quorum_{name}") or ""
 
-        def entries(name: str) -> Iterator[dict[str, str]]:
-            return map(subfields, takewhile(bool, (fields.get(f"{name}{index}") or "" for index in count())))
+        def group_text(name: str) -> str:
+            return fields.get(f"group_{name}") or ""
 
         self.info = fields
         self.state = text("state")
@@ -99,31 +99,31 @@ class QuorumStatus:
         self.damaged_files = text("damaged_files")  # the directories in which it keeps damaged logs
         self.members = tuple(
             QuorumMember(each.get("id", ""), each.get("address", ""), each.get("state", ""))
-            for each in entries("quorum_member")
+            for each in numbered_entries(fields, "quorum_member")
         )
         self.twins = tuple(
             QuorumTwin(each.get("address", ""), each.get("original", ""), each.get("state") == "refused")
-            for each in entries("quorum_twin")
+            for each in numbered_entries(fields, "quorum_twin")
         )
         # The rest is empty without `group-members`.
         self.is_self_electing = "group_state" in fields
-        self.is_leading = fields.get("group_state") == "leading"
-        self.is_taking_over = fields.get("group_taking_over") == "1"  # about to serve, as in any handover
-        self.is_following = fields.get("group_state") == "following"
-        self.group_name = fields.get("group_name") or ""
+        self.is_leading = group_text("state") == "leading"
+        self.is_taking_over = group_text("taking_over") == "1"  # about to serve, as in any handover
+        self.is_following = group_text("state") == "following"
+        self.group_name = group_text("name")
         # If so, it needs no password to log in to the other members.
-        self.has_member_key = number(fields.get("group_shared_version") or "") > 0
-        self.differing = fields.get("group_shared_differing") or ""  # these are still each member's own
-        self.refused_hosts = (fields.get("group_refused_hosts") or "").split()
-        self.survives_failure = {"0": False, "1": True}.get(fields.get("group_survives_failure") or "")
-        self.own_address = reported_address(fields.get("group_address") or "")
+        self.has_member_key = number(group_text("shared_version")) > 0
+        self.differing = group_text("shared_differing")  # these are still each member's own
+        self.refused_hosts = group_text("refused_hosts").split()
+        self.survives_failure = {"0": False, "1": True}.get(group_text("survives_failure"))
+        self.own_address = reported_address(group_text("address"))
         self.slow_disks = {  # the microseconds that an fsync takes
             address: number(each.get("fsync_usec", ""))
-            for each in entries("group_slow_disk")
+            for each in numbered_entries(fields, "group_slow_disk")
             if (address := reported_address(each.get("address", "")))
         }
         self.has_slow_disk = self.own_address in self.slow_disks
-        self.priority = number(fields.get("group_priority") or "")
+        self.priority = number(group_text("priority"))
         self.nodes = tuple(
             GroupNode(
                 address,
@@ -132,7 +132,7 @@ class QuorumStatus:
                 each.get("connects", ""),
                 each.get("error", ""),
             )
-            for each in entries("group_node")
+            for each in numbered_entries(fields, "group_node")
             if (address := reported_address(each.get("address", "")))
         )
 
@@ -142,7 +142,7 @@ class QuorumStatus:
 
     @property
     def position(self) -> tuple[int, int]:
-        """Where its log ends."""
+        """Where its log ends, as a term and an offset."""
         return self.log_number("log_term"), self.log_number("log_offset")
 
     @property
@@ -150,7 +150,7 @@ class QuorumStatus:
         return self.log_number("commit_offset")
 
     def log_number(self, name: str) -> int:
-        """0 for a server that has no log yet."""
+        """A field that describes its log; 0 for a server that has no log yet."""
         has_log = self.group or "quorum_log_term" in self.info
         return self.info.required_number(f"quorum_{name}") if has_log else 0
 
@@ -182,10 +182,17 @@ class QuorumStatus:
         return f"{self.state}, {self.online} of {number_of(len(self.members), 'member')} online, term {self.term}"
 
 
+def numbered_entries(fields: Info, prefix: str) -> Iterator[dict[str, str]]:
+    """The parts of each field of a series, such as `quorum_member0`, `quorum_member1` and so on."""
+    return map(subfields, takewhile(bool, (fields.get(f"{prefix}{index}") or "" for index in count())))
+
+
 def reported_address(text: str) -> Address | None:
+    """Parse an address as members report it, where an IPv6 address may lack its brackets."""
     host, _, port = text.rpartition(":")
     return Address(host.strip("[]"), number(port)) if host and 0 < number(port) <= PORT_MAX else None
 
 
 def number(text: str) -> int:
+    """Parse a count; 0 if it is missing or invalid."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else 0
