@@ -159,7 +159,7 @@ class DoctorsOperator(Operator):
         return not self.server_at(server).is_running
 
     def holds_has_primary(self):
-        return any(each.info().get("role") == "master" for each in self.world.servers.values())
+        return any(each.info().get("role") == "master" for each in self.system.servers)
 
     def holds_start_fails(self, *_):
         return False
