@@ -184,9 +184,10 @@ class Events:
             site.busy(35 if site.service else 0, 5)  # until the archiver has noticed the silence
 
         def mend():
-            replica.isolate(False) if site.topology == "group" else replica.value(
-                "CONFIG", "SET", "masterauth", ""
-            )
+            if site.topology == "group":
+                replica.isolate(False)
+            else:
+                replica.value("CONFIG", "SET", "masterauth", self.world.password)
             self.settle()
 
         self.mend_link = mend
