@@ -25,6 +25,17 @@ def subcommand_of(line):
     return SUBCOMMANDS.get(" ".join(line.split()[:2])) or SUBCOMMANDS.get(line.split()[0])
 
 
+def command_made_by(call):
+    """The line of a call of `tool_command` or `Member.recommend`; empty for any other call, and for a request."""
+    name = getattr(call.func, "id", "") or getattr(call.func, "attr", "")
+    words = [str(each.value) if isinstance(each, ast.Constant) else "{}" for each in call.args]
+    if name not in ("tool_command", "recommend") or not words or words[0] in ("{}", "cli"):
+        return ""
+    if name == "recommend":
+        words.insert(1, "{}")  # the member
+    return " ".join(words)
+
+
 def texts_in(path):
     """Each string with its line, but for docstrings and the examples of --help. A replacement field becomes {}."""
     waiting = [ast.parse(path.read_text("utf-8"))]
@@ -41,6 +52,9 @@ def texts_in(path):
         elif kind is ast.Name or (kind is ast.Expr and isinstance(node.value, ast.Constant)):
             continue
         elif isinstance(node, ast.AST):
+            # The catalogue of incidents runs the commands of the doctor's rules.
+            if kind is ast.Call and "diagnosis" not in path.parts and (command := command_made_by(node)):
+                yield node.lineno, f"`gossamer {command}`"
             waiting += [value for value in vars(node).values() if isinstance(value, BRANCHES)]
 
 

@@ -87,7 +87,7 @@ def test_a_job_resumes_from_the_servers_after_a_kill_at_any_step(name, all_cases
 def test_a_reshard_resumes_with_the_ranges_that_it_has_printed(name, all_cases, monkeypatch):
     def resume(scenario):
         (ranges,) = re.findall(r"--ranges \S+", scenario.last.text)
-        line = re.sub(r"--from \S+", ranges, scenario.command()).replace("--slots 2", "")
+        line = scenario.with_login(re.sub(r"--from \S+", ranges, scenario.command()).replace("--slots 2", ""))
         if (run := scenario.world.run(line)).status:
             scenario.follow_advice(run)
             run = scenario.world.succeed(line)

@@ -484,8 +484,8 @@ MUTANTS = [
         [
             (
                 availability,
-                "ending_pause",
-                lambda _: lambda server: Step("End the pause", server.cli("CLIENT", "UNPAUSE")),
+                "end_pause_steps",
+                lambda _: lambda server: [Step("End the pause", server.cli("CLIENT", "UNPAUSE"))],
             )
         ],
         Case("follow-hold", way=1),
