@@ -51,6 +51,8 @@ def texts_in(path):
             waiting += node
         elif kind is ast.Name or (kind is ast.Expr and isinstance(node.value, ast.Constant)):
             continue
+        elif kind is ast.Call and getattr(node.func, "id", "") == "Kind":
+            continue  # a row of the manual, which describes a problem
         elif isinstance(node, ast.AST):
             # The catalogue of incidents runs the commands of the doctor's rules.
             if kind is ast.Call and "diagnosis" not in path.parts and (command := command_made_by(node)):

@@ -30,6 +30,7 @@ def scenario(*lines):
 
     def register(function):
         SCENARIOS[function.__name__] = contextmanager(function), lines
+        return function
 
     return register
 
@@ -110,6 +111,11 @@ def dead_primary(stage):
     for replica in (first, second):
         replica.wait_for_info(master_link_status="down")
     yield {"first": first, "second": second}
+
+
+@scenario("failover {first},{second} --force --to {first} --yes")
+def dead_primary_with_a_chosen_successor(stage):
+    yield from dead_primary(stage)
 
 
 @scenario("config set {member} group-name orders --yes", "config set {member} group-members {members} --yes")
