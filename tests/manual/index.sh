@@ -1,10 +1,10 @@
-#> ## Guides
+#> ## Before you run an example
 mkdir data
 gossamer serve --dir data --pidfile pid --daemonize yes
 gossamer cli -e SET order:1 paid
 gossamer cli SHUTDOWN
 while [ -e data/pid ]; do sleep 0.05; done
-#> ## Reference
+#> ## Choose a topology
 until gossamer cli -e PING; do sleep 0.1; done
 expect paid gossamer cli GET order:1
 gossamer cli -e CONFIG REWRITE

@@ -4,7 +4,7 @@ ip address add 10.0.0.6/32 dev lo
 CERTS=$PWD
 configure 6379
 systemctl start
-#> From now on
+#> Before you close the plain port
 SERVER="rediss://127.0.0.1:6380?ssl_ca_certs=$CERTS/ca.crt"
 #> ## Other cases
 systemctl restart
