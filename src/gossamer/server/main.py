@@ -262,7 +262,7 @@ def announce(config: Config, log: Log) -> None:
 
 def log_start(log: Log, config: Config) -> None:
     """Log the mode and port. With always-show-logo they get a line each, which Redis's test suite waits for."""
-    port = config.settings.port
+    port = config.settings.port or config.settings.tls_port
     mode = "cluster" if config.settings.cluster_enabled else "standalone"
     if not config.settings.always_show_logo:
         log.notice(f"Running mode={mode}, port={port}.")

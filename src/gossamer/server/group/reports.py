@@ -79,7 +79,6 @@ def no_primary_problem(elector: Elector, peers: dict[bytes, Peer]) -> Problem:
     if membership is None:
         unready = [each.address for each in elector.peers() if each.heartbeat.data == OWN_DATA]
         problem = elector.founding_problem()
-        problem = problem if type(problem) is Problem else Problem(problem)  # TRANSITIONAL
         if problem.text or not unready or elector.state != SEEKING:
             return problem
         return Problem(unready[0] + b" has the data and must found the group: its log says why it does not")
@@ -94,11 +93,6 @@ def no_primary_problem(elector: Elector, peers: dict[bytes, Peer]) -> Problem:
     if len(elector.peers()) + 1 < membership.majority():
         return Problem(b"no majority of the members is reachable: no answer from " + missing)
     return Problem(b"no primary is reachable: no answer from " + missing if missing else b"")
-
-
-def election_problem(elector: Elector, peers: dict[bytes, Peer]) -> bytes:
-    """TRANSITIONAL: only for a node.py that was compiled before `Problem` existed."""
-    return no_primary_problem(elector, peers).text
 
 
 def connection_fields(elector: Elector, view: View, peer: Peer | None) -> bytes:
