@@ -29,7 +29,7 @@ class Step:
     """
 
     text: str  # one imperative sentence, without a condition and without its full stop
-    action: Command | Action | None = None  # TRANSITIONAL: None and the default go when all steps have one
+    action: Command | Action
     loses: str = ""  # the data that it can lose, such as "the writes that 10.0.0.2:6379 has not received"
     phase: int = REPAIR
     is_alternative: bool = False  # it is done instead of the step before it
