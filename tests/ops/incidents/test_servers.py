@@ -134,7 +134,7 @@ def a_job_flushes_the_database(scene):
         "flushed",
         "FLUSHDB from",
         "cleanup",
-        by_hand={"stop the client": stop, "If a backup": lambda: None},
+        by_hand={"stop-deleting-client": stop, "deny-flushes": lambda: None},
     )
 
 

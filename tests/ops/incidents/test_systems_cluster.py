@@ -14,6 +14,7 @@ from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination, repeating
 from support.tools.plans import ProcessOperator
+from support.tools.secured import PASSWORD
 from support.tools.system_incidents import (
     NO_RETRIES,
     QUICK,
@@ -96,7 +97,7 @@ def test_a_migration_was_interrupted(stack, product):
     keys = [f"{KEYS[0]}1", f"{KEYS[0]}2"]
     do(target, f"CLUSTER SETSLOT {SLOT} IMPORTING {cluster.node_id(0)}")
     do(source, ["MSET", keys[0], 1, keys[1], 2], f"CLUSTER SETSLOT {SLOT} MIGRATING {cluster.node_id(1)}")
-    do(source, f"MIGRATE 127.0.0.1 {target.port} {keys[0]} 0 60000")
+    do(source, f"MIGRATE 127.0.0.1 {target.port} {keys[0]} 0 60000 AUTH {PASSWORD}")
     is_hurt = using(stack, source, lambda client: client.mget(keys))
     check_incident(Incident([at(source)], is_hurt, "open-slots", [str(SLOT), "interrupted"]))
 
@@ -251,7 +252,7 @@ def test_a_running_reshard_is_healthy(stack, product):
 
     def move_and_read():
         key = f"{KEYS[0]}{next(numbers)}"
-        do(source, f"MIGRATE 127.0.0.1 {target.port} {key} 0 60000")
+        do(source, f"MIGRATE 127.0.0.1 {target.port} {key} 0 60000 AUTH {PASSWORD}")
         assert failing(lambda: client.mget(key, f"{KEYS[0]}1999"), "TryAgain", "Ask")()
 
     with repeating(move_and_read):

@@ -12,6 +12,7 @@ from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination
 from support.tools.plans import ProcessOperator
+from support.tools.secured import PASSWORD
 from support.tools.system_incidents import (
     NO_RETRIES,
     QUICK,
@@ -147,6 +148,11 @@ def test_the_sentinels_name_a_replica(stack, product):
     group = watched(stack, product, 1)
     (primary, replica), sentinel = group.servers, group.sentinels[0]
     do(sentinel, f"SENTINEL REMOVE {NAME}", f"SENTINEL MONITOR {NAME} 127.0.0.1 {replica.port} 2")
+
+    def set_password():
+        do(sentinel, f"SENTINEL SET {NAME} auth-pass {PASSWORD}")
+
+    set_password()
     is_hurt = writing(stack, [sentinel])
     check_incident(
         Incident(
@@ -154,7 +160,7 @@ def test_the_sentinels_name_a_replica(stack, product):
             is_hurt,
             "sentinel-primary",
             [at(replica), "is a replica", at(primary)],
-            by_hand={"needs-options": nothing},
+            by_hand={"needs-options": set_password},
         )
     )
 

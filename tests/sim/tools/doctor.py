@@ -8,7 +8,7 @@ import shutil
 from sim.tools.model import REPLICATED
 from sim.tools.systems import SERVICE, Cluster, Sentinels
 from sim.tools.world import CONFIG_FILE, HOST
-from support.tools.operator import Operator, shell_words, typed_legacy
+from support.tools.operator import Operator, shell_words
 
 DENIALS_SHOWN_S = 30  # a denied login is a warning for this long
 ROUNDS = 6
@@ -62,7 +62,6 @@ class DoctorsOperator(Operator):
             for step in plan["steps"]:
                 if kinds.intersection(step["kinds"]):
                     self.ways += step["is_alternative"]
-                    step = typed_legacy(step)  # TRANSITIONAL
                     is_decided = self.gone and condition_of(step) in GIVING_UP
                     if not step["is_alternative"] or self.ways == self.way or is_decided:
                         chosen[plan["system"], step["number"]] = step

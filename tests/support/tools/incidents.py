@@ -1,15 +1,19 @@
 """Checks `gossamer doctor` on an incident: a client is hurt, the doctor names the cause, and its plan ends it."""
 
 import json
+import re
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from unittest import mock
 
+from gossamer.ops.common.errors import SERVER_REPLIES
+from gossamer.ops.doctor import examination as doctor
 from support.servers import wait_until
 from support.tools.manager import run_tool
 from support.tools.plans import ProcessOperator
+from support.tools.scrambling import scramble, scrambled_messages
 
 
 @dataclass
@@ -59,11 +63,73 @@ def in_step(work):
 
 
 def examination(arguments):
-    """The exit status of `gossamer doctor`, its findings that are no notices, and its plans."""
-    status, output, _ = run_tool(["doctor", "--json", *arguments])
+    """The exit status of `gossamer doctor`, its findings that are no notices, and its plans.
+
+    Every run is also checked for what must hold in any incident.
+    """
+    collected, gather = [], doctor.gather
+
+    def gather_and_keep(*arguments, **options):
+        collected.append(gather(*arguments, **options))
+        return collected[-1]
+
+    with mock.patch.object(doctor, "gather", gather_and_keep):
+        status, output, text = run_tool(["doctor", "--json", *arguments])
     document = json.loads(output)
     assert document["plans"] or document["findings"], document
+    check_last_screen(text, document)
+    check_steps(document)
+    check_scrambled(arguments, *collected, decisions_in(status, document))
     return status, [each for each in document["findings"] if each["severity"] != "notice"], document["plans"]
+
+
+def check_last_screen(text, document):
+    """The first cause and its first step are in the last 23 rows of 80 columns."""
+    rows = [line[start : start + 80] for line in text.splitlines() for start in range(0, len(line) or 1, 80)]
+    screen = "".join(rows[-23:])
+    if plan := next((plan for plan in document["plans"] if plan["causes"]), None):
+        cause = next(each for each in document["findings"] if each["kind"] == plan["causes"][0]["kind"])
+        first_step = [step[part] for step in plan["steps"][:1] for part in ("text", "command")]
+        assert all(words in screen for words in (cause["text"], cause["why"], *first_step)), text
+
+
+def check_steps(document):
+    """A step is one sentence with at most one condition, and a program can perform it."""
+    for step in (step for plan in document["plans"] for step in plan["steps"]):
+        conditions = re.findall(r"(?i)\b(?:if|unless|otherwise)\b", step["text"])
+        assert bool(step["command"]) != bool(step["action"]), step
+        assert len(conditions) <= bool(step["condition"]) and not re.search(r"\. [A-Z]", step["text"]), step
+
+
+def decisions_in(status, document):
+    """All of the doctor's result but its sentences."""
+    sentences = ("text", "why", "who", "remedy", "loses", "what", "error", "hint")
+
+    def without_sentences(value):
+        if isinstance(value, dict):
+            return {name: without_sentences(value[name]) for name in value if name not in sentences}
+        return list(map(without_sentences, value)) if isinstance(value, list) else value
+
+    commands = [re.findall("`gossamer [^`]*`", finding["remedy"]) for finding in document["findings"]]
+    return status, without_sentences(document), commands
+
+
+def check_scrambled(arguments, collection, decisions):
+    """The same evidence gives the same kinds, order, commands and exit status if our sentences are nonsense."""
+    samples = [
+        replace(sample, nodes=[with_scrambled_problem(node) for node in sample.nodes])
+        for sample in collection.samples
+    ]
+    with (
+        scrambled_messages(),
+        mock.patch.object(doctor, "gather", return_value=replace(collection, samples=samples)),
+    ):
+        status, output, _ = run_tool(["doctor", "--json", *arguments])
+    assert decisions_in(status, json.loads(output)) == decisions
+
+
+def with_scrambled_problem(node):
+    return node if node.cause in SERVER_REPLIES else replace(node, problem=scramble(node.problem))
 
 
 def diagnose(arguments):

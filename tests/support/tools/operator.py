@@ -34,7 +34,6 @@ class Operator:
 
     def perform(self, step):
         """Returns whether the plan continues."""
-        step = typed_legacy(step)  # TRANSITIONAL
         if step["condition"] and not self.holds(step["condition"]):
             return True
         if step["command"]:
@@ -55,34 +54,3 @@ class Operator:
     def type(self, command):
         """Run a printed command. Returns whether the plan continues."""
         raise NotImplementedError
-
-
-def typed_legacy(step):
-    """TRANSITIONAL: the action and the condition of a step whose rule gives none yet."""
-    text, at = step["text"], r"([\d.]+:\d+)"
-    condition, action = step["condition"], step["action"]
-    for pattern, name in {
-        "If .* gone": "data-gone" if re.match("all ", step["loses"]) else "gone",
-        f"If {at} has lost keys": "lost-keys",
-        "Unless .* a switch to another system": "no-switch",
-        ".*still wrote data to its files": "newer-files",
-        "Unless you have restored": "no-later-copy",
-        "If .* has a running replica": "unseen-replica",
-    }.items():
-        if not condition and re.match(pattern, text):
-            condition = {"name": name, "servers": []}
-    for pattern, make in {
-        f"Stop {at}": lambda a: {"name": "stop", "servers": [a]},
-        rf"Start ((?:[\d.]+:\d+(?:, )?)+)(?: as a replica of {at})?": lambda a, b: {"name": "start", "servers": a.strip(", ").split(", "), "replica_of": b or "", "is_empty": False},
-        f".*[Ss]tart an empty server at {at}(?: as a replica of {at})?": lambda a, b: {"name": "start", "servers": [a], "replica_of": b or "", "is_empty": True},
-        f"Copy the data directory of {at}": lambda a: {"name": "copy-directory", "server": a},
-        rf"Copy the RDB file of {at} to (\S+\.rdb)": lambda a, b: {"name": "copy-snapshot", "server": a, "file": b},
-        f"Wait until {at} is replaced": lambda a: {"name": "await-failover", "server": a},
-        f"Wait until {at} is in sync": lambda a: {"name": "await-sync", "server": a},
-        f"Make that change in the configuration files of {at}": lambda a: {"name": "edit-configuration", "server": a, "directive": "", "value": ""},
-        "Run the doctor|If .* has a running replica": lambda: {"name": "run-doctor"},
-        "": lambda: {"name": "task", "task": text, "server": ""},
-    }.items():  # fmt: skip
-        if not action and not step["command"] and (found := re.match(pattern, text)):
-            action = make(*found.groups())
-    return step | {"condition": condition, "action": action}

@@ -75,7 +75,6 @@ class ProcessOperator(Operator):
         action, condition = step["action"] or {}, step["condition"] or {}
         names = (action.get("task"), action.get("name"), condition.get("name"))
         own = [self.by_hand[name] for name in names if name in self.by_hand][:1]
-        own = own or [work for words, work in self.by_hand.items() if words in step["text"]]  # TRANSITIONAL
         for work in own:
             work()
         return super().perform(step) if step["command"] or not own else True
