@@ -345,7 +345,10 @@ def read_census(store: Store, backup: Manifest) -> Census | None:
     except Absent:
         return None
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        print_error(f"warning: {store.where(name)} is damaged, so the manifests' counts are used: {error}")
+        print_error(
+            f"warning: {store.where(name)} is damaged, so the manifests' counts are used: {error}. "
+            "A new backup replaces it."
+        )
         return None
 
 

@@ -58,7 +58,8 @@ def unconfirmed_ends(store: Store, states: Sequence[State]) -> Iterator[str]:
             if excess_ms > 0 and is_latest and (window.is_closed or now_ms() - stored_ms > STARTING_MS):
                 yield (
                     f"warning: {store.where(state.backup.name)} may have writes up to {moment_text(stored_ms)} "
-                    "that cannot be restored: their checkpoint was deleted, or `backup follow` has not stored it"
+                    "that cannot be restored: their checkpoint was deleted, or `backup follow` has not stored it. "
+                    "Make a new backup if the source still has its data."
                 )
 
 
