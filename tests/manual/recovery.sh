@@ -104,5 +104,5 @@ expect paid cli GET order:1
 REDISCLI_AUTH=forgotten cli PING 2>&1 | grep WRONGPASS
 gossamer restore rescued.rdb "$SERVER" --exact 2>&1 | grep 'they are saved in'
 SAVED=$(ls ~/.local/state/gossamer/removed/removed-*.rdb | tail -n 1)
-#> The command does not remove the keys
+#> Restoring the saved values does not remove the keys
 expect "paid open new accepted" cli MGET order:1 order:2 order:4 order:9
