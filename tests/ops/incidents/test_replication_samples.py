@@ -1,13 +1,14 @@
 """Incidents of a primary and its replicas, and their look-alikes, on samples that are made by hand."""
 
 import json
+import time
 
 import pytest
 
 from gossamer.ops.diagnosis.plan import plans_of
 from gossamer.ops.sampling.samples import REPLICA
 from gossamer.ops.screens.readings import Readings
-from support.tools.made_samples import START, node, sample
+from support.tools.made_samples import START, down, node, sample
 
 MB = 1 << 20
 
@@ -120,3 +121,24 @@ def test_a_replica_behind_another_transfer_is_not_loading(syncing, word):
         yield replica(master_link_status="down", master_sync_in_progress=syncing)
 
     assert word in alerts(nodes)["cut-off"].text
+
+
+def orphan_plan(readings, second, **fields):
+    """The steps for a dead primary and its replica."""
+    orphan = replica(master_link_status="down", db0="keys=100", master_repl_offset=9, **fields)
+    [plan] = readings.add_sample(sample(second, down(), orphan)).plans
+    return [each.step for each in plan.steps]
+
+
+def test_the_choice_of_a_copy_names_the_time_of_the_link_loss_and_keeps_it():
+    readings = Readings()
+    first, *later = (
+        orphan_plan(readings, second, master_link_down_since_seconds=int(second + 26.5))
+        for second in (0, 0.6, 1.4, 2.7, 30.2, 61.9)
+    )
+    assert all(steps == first for steps in later)
+    clock = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(START - 26))
+    conditions = {step.condition.name: step.condition.text for step in reversed(first) if step.condition}
+    assert f"modification time after {clock} (when b:1 lost its link)" in conditions["no-newer-files"]
+    assert f"a:1 was modified after {clock}" in conditions["newer-files"]
+    assert orphan_plan(readings, 90, master_link_down_since_seconds=3) != first  # it has had a link since

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -162,20 +163,40 @@ def choice_of_copy_steps(
 
     A replica cannot tell whether its primary has failed, or only its link. A Sentinel or a cluster node may know.
     """
-    best, servers = successor_among(replicas).best, (primary.address,)
+    best = successor_among(replicas).best
     if 0 < missed_since(primary, situation.sample) <= unlinked_since(best) + HEARD_WITHIN_S:
         return promotion_steps(situation, primary, replicas)
-    moment = f"those of {best.address}" if was_never_linked(best) else "this failure"
-    older = Condition(
-        "no-newer-files", f"Unless the data files of {primary.address} are newer than {moment}", servers
-    )
-    newer = Condition("newer-files", "If those files are newer", servers)
+    older, newer = file_age_conditions(situation, primary, best)
     restart = start_step(primary, loses="the writes that only the saved file has")
     saving = () if possibly_running([primary]) else save_steps(best)  # otherwise an earlier step has saved it
     return [
         *promotion_steps(situation, primary, replicas, older),
         *conditional_steps(newer, [*saving, restart], PROMOTE),
     ]
+
+
+def file_age_conditions(
+    situation: Situation, primary: NodeSample, replica: NodeSample
+) -> tuple[Condition, Condition]:
+    """That the primary's files have no later writes than the replica, and that they have."""
+    address = primary.address
+    if was_never_linked(replica):
+        older = f"Unless the data files of {address} have a later modification time than those of {replica.address}"
+        newer = f"If the data files of {address} were the newer ones"  # the plan then rewrites the replica's
+    else:
+        event = f"{replica.address} lost its link"
+        clock = clock_time(situation.unlinked_at.get(replica.address))
+        moment = f"{clock} (when {event})" if clock else event
+        older = f"Unless a data file of {address} has a modification time after {moment}"
+        newer = f"If a data file of {address} was modified after {clock or event}"
+    return Condition("no-newer-files", older, (address,)), Condition("newer-files", newer, (address,))
+
+
+def clock_time(at: float | None) -> str:
+    """A time with its date and zone, because the files may be on another host; empty if it is unknown."""
+    if at is None or at <= 0:
+        return ""
+    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(at))
 
 
 # -- no server that answers has keys ------------------------------------------------------------------------

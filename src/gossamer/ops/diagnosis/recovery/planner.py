@@ -9,7 +9,7 @@ The planner reads the samples, and of a finding its kind, place, severity, facts
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
@@ -27,7 +27,10 @@ from gossamer.ops.sampling.samples import DEAD, PRIMARY, NodeSample, Sample
 
 
 def with_recovery(
-    findings: Sequence[Finding], sample: Sample, passwordless: Collection[str]
+    findings: Sequence[Finding],
+    sample: Sample,
+    passwordless: Collection[str],
+    unlinked_at: Mapping[str, float],
 ) -> list[Finding]:
     """Add the steps for copies and roles. `passwordless` has the servers that are known to need no password."""
     by_system: dict[str, list[Finding]] = {}
@@ -35,7 +38,7 @@ def with_recovery(
         by_system.setdefault(finding.place.system, []).append(finding)
     completed = []
     for system, own in by_system.items():
-        recoveries = list(recoveries_of(Situation(system, sample, own)))
+        recoveries = list(recoveries_of(Situation(system, sample, own, unlinked_at)))
         precautions = tuple(
             dict.fromkeys(step for each in recoveries for step in each.steps if step.phase == SAVE)
         )
