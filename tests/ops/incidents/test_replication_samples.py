@@ -142,3 +142,9 @@ def test_the_choice_of_a_copy_names_the_time_of_the_link_loss_and_keeps_it():
     assert f"modification time after {clock} (when b:1 lost its link)" in conditions["no-newer-files"]
     assert f"a:1 was modified after {clock}" in conditions["newer-files"]
     assert orphan_plan(readings, 90, master_link_down_since_seconds=3) != first  # it has had a link since
+
+
+def test_each_conditional_step_states_its_condition():
+    steps = orphan_plan(Readings(), 0, master_link_down_since_seconds=-1)
+    conditions = [step.condition for step in steps if step.condition]
+    assert len(set(conditions)) == len({each.name for each in conditions}) < len(conditions)

@@ -37,12 +37,8 @@ def is_in_cluster(node: NodeSample) -> bool:
 
 
 def conditional_steps(condition: Condition, steps: Iterable[Step], phase: int) -> list[Step]:
-    """Make consecutive steps depend on one condition. Only the first spells it out, so it must begin with If."""
-    repeated = Condition(condition.name, "If so", condition.servers)
-    return [
-        replace(step, condition=repeated if index else condition, phase=phase)
-        for index, step in enumerate(steps)
-    ]
+    """Make steps depend on one condition. Each states it, so it must stay true while they are taken."""
+    return [replace(step, condition=condition, phase=phase) for step in steps]
 
 
 def lost_keys_condition(primary: NodeSample) -> Condition:
