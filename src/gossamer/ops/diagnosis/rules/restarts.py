@@ -82,7 +82,7 @@ def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
     if telling.crash_quotation():
         text = f"Find the cause in the crash report in {log_name(server)}"
     else:
-        text = "Find what has killed it, in the kernel's log (dmesg) or that of its service manager"
+        text = f"Find what has killed {server.node.address}, in dmesg or the log of its service manager"
     steps = [Step(text, Task("read-log", server.node.address), phase=PREVENT)]
     if len(crashes) > 1:
         return restart_finding(server, CRITICAL, "crashes", "The server keeps crashing", why, steps)
