@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -29,7 +30,7 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
-from gossamer.ops.common.targets import Address
+from gossamer.ops.common.targets import Access, Address
 
 ROUNDS = 400
 
@@ -85,7 +86,8 @@ class ToyCluster:
             known = [self.seen(node, name, address) for name, address in node.known.items()]
             me = next(each for each in known if each.node_id == node.name)
             me.hostname = node.hostname
-            found.append(Member(node.address, cast(Connection, None), me, known, named_machine=node.machine))
+            connection = cast(Connection, SimpleNamespace(access=Access()))
+            found.append(Member(node.address, connection, me, known, named_machine=node.machine))
         self.rng.shuffle(found)
         return found
 

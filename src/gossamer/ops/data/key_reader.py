@@ -135,7 +135,8 @@ class KeyReader:
             else:
                 reason = text_of(error.message) if error else "unexpected reply to DUMP"
                 raise DataError(
-                    f"{self.router.owner_of(name[1])}: cannot read key {key_text(name[1])}: {reason}"
+                    f"{self.router.owner_of(name[1])}: cannot read key {key_text(name[1])}: {reason}",
+                    reply_cause(error.message) if error else None,
                 )
         if unsure := [
             each for each in entries if each is not None and self.may_be_protected(each.db_index, each.key)

@@ -150,7 +150,9 @@ def connection_figures(server: Server) -> str:
     if (blocked := server.number("blocked_clients")) * 2 > count:
         figures += f" {blocked:.0f} wait in blocking commands."
     if files := suspected_file_limit(server):
-        figures += f" The server lowers it to that if it may open only {files} files (ulimit -n)."
+        figures += (
+            f" The server lowers it to that if it may open only {number_of(files, 'file')} (ulimit -n)."
+        )
     return figures
 
 

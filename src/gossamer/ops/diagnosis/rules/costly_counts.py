@@ -150,6 +150,6 @@ def costly_counts(server: Server) -> Iterator[Finding]:
             steps,
             who=server.senders([command]),
             variant=f"{command} {cost.name}",
-            leads_to=["cpu", "slow-commands"] if command == next(iter(server.time_us), "") else [],
+            leads_to=["cpu", "slow-commands"] if command == next(iter(server.time_us), None) else [],
         )
         return

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of
@@ -96,12 +95,11 @@ def new_directory_steps(server: Server) -> list[Step]:
     """The steps for a server whose directory is gone. Only a restart gives it another, and that empties it."""
     address, status = server.node.address, server.node.status
     create = Step("Create its directory again", Task("create-directory", address))
-    stop = Step(f"Stop {address}", Stop((address,)))
     if server.node.role != PRIMARY:
         primary = str(status.primary)
         return [
             create,
-            stop,
+            Step(f"Stop {address}", Stop((address,))),
             Step(f"Start it as a replica of {primary}", Start((address,), replica_of=primary)),
         ]
     if status.connected_replicas > status.stream_readers:
@@ -112,7 +110,7 @@ def new_directory_steps(server: Server) -> list[Step]:
     return [
         Step("Make a backup", tool_command("backup", address, RESCUE_DIRECTORY)),
         create,
-        replace(stop, loses="the writes since the backup"),
+        Step(f"Stop {address}", Stop((address,)), loses="the writes since the backup"),
         Step("Start it again", Start((address,))),
         Step("Restore the backup", restore_command(RESCUE_DIRECTORY, address)),
     ]

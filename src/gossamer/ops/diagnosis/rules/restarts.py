@@ -16,7 +16,7 @@ from gossamer.ops.diagnosis.rules.availability import UNPLANNED
 from gossamer.ops.diagnosis.server_log import host_facts, log_name
 from gossamer.ops.diagnosis.server_view import Server, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
-from gossamer.ops.sampling.samples import REPLICA, NodeSample
+from gossamer.ops.sampling.samples import REPLICA, NodeSample, Sample
 
 RESTARTED: Final = Kind(
     "restarted",
@@ -44,11 +44,19 @@ class SeenRestarts:
         self.answers[node.address], self.times[node.address] = node, times
         return len(times)
 
+    def forget_departed(self, sample: Sample) -> None:
+        """Forget the servers that have left, once there are more entries than servers."""
+        if len(self.answers) > len(sample.nodes):
+            for address in self.answers.keys() - {node.address for node in sample.nodes}:
+                del self.answers[address], self.times[address]
+
 
 @server_rule(rank=860)
 def recent_start(server: Server) -> Iterator[Finding]:
     """A first start is not reported if the log shows it. `stat` reports only the restarts that it sees."""
-    seen_count = server.window.memory(SeenRestarts).count(server.node)
+    restarts = server.window.memory(SeenRestarts)
+    seen_count = restarts.count(server.node)
+    restarts.forget_departed(server.window.latest)
     uptime_s = server.node.number("uptime_in_seconds")
     if uptime_s is None or uptime_s > REPORTED_S:
         return
@@ -76,7 +84,7 @@ def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
     """The log shows that these runs have ended without a shutdown."""
     # A crash report tells more than a silent end, even if it is not the last.
     telling = next((run for run in reversed(crashes) if run.crash_quotation()), crashes[-1])
-    times = f"{len(crashes)} times" if len(crashes) > 1 else "once"
+    times = number_of(len(crashes), "time") if len(crashes) > 1 else "once"
     count = f"In the last hour, it has ended {times} without a shutdown."
     why = " ".join([start_sentence(server), count, telling.ending(), loss_sentence(server)])
     if telling.crash_quotation():
@@ -91,7 +99,7 @@ def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
 
 def frequent_restarts(server: Server, count: int) -> Finding:
     why = (
-        f"It has restarted {count} times in the last {duration(REPORTED_S)}. "
+        f"It has restarted {number_of(count, 'time')} in the last {duration(REPORTED_S)}. "
         "On its host, the doctor tells from the log whether it has crashed."
     )
     step = Step(f"Read why in {log_name(server)}", Task("read-log", server.node.address), phase=PREVENT)
