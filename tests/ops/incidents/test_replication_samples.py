@@ -5,7 +5,11 @@ import time
 
 import pytest
 
+from gossamer.ops.common.reports import Report
+from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.plan import plans_of
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.samples import REPLICA
 from gossamer.ops.screens.readings import Readings
 from support.tools.made_samples import START, down, node, sample
@@ -148,3 +152,23 @@ def test_each_conditional_step_states_its_condition():
     steps = orphan_plan(Readings(), 0, master_link_down_since_seconds=-1)
     conditions = [step.condition for step in steps if step.condition]
     assert len(set(conditions)) == len({each.name for each in conditions}) < len(conditions)
+
+
+@pytest.mark.parametrize(
+    ("seeds", "fields", "is_questioned"),
+    [
+        (["b:1"], {"cmdstat_replicaof": "calls=1"}, True),
+        (["b:1", "a:1"], {"cmdstat_replicaof": "calls=1"}, False),
+        (["b:1"], {}, False),  # its configuration names the primary
+    ],
+)
+def test_no_risk_sends_a_password_to_a_primary_that_may_be_foreign(seeds, fields, is_questioned):
+    samples = [sample(second, node(maxmemory=0), replica(**fields)) for second in (0, 2)]
+    for each in samples:
+        each.systems[0].seeds = seeds
+    settings = dict.fromkeys(("a:1", "b:1"), Report({"bind": "*", "protected-mode": "no"}))
+    examination = examine(Collection(samples, Evidence(passwordless=["a:1", "b:1"], settings=settings)))
+    remedies = {each.kind: each.remedy() for each in examination.risks}
+    assert not examination.incidents and {"no-password", "no-maxmemory"} <= set(remedies)
+    assert ("config set" not in str(remedies)) == is_questioned
+    assert ("If a:1 is not your server" in remedies["no-password"]) == is_questioned

@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import shutil
 
 import pytest
 
@@ -313,7 +314,7 @@ def check_ownership_is_asked_first(server, stranger, is_hurt):
     assert all(f"If {at(stranger)} is not your server" in each["remedy"][:130] for each in incidents), (
         findings
     )
-    assert "users and passwords" not in str(plans)
+    assert "users and passwords" not in str(plans) and "config set" not in str(findings)
     operator = ProcessOperator([server], {"restrict-access": lambda: None})
     operator.true_conditions.add("foreign-primary")
     operator.follow(plans)
@@ -327,6 +328,23 @@ def test_a_hijacked_server_replicates_a_stranger_that_answers(stack, product):
     do(server, f"REPLICAOF 127.0.0.1 {stranger.port}")
     server.wait_for_info(master_link_status="up")
     check_ownership_is_asked_first(server, stranger, is_hurt)
+
+
+@mainly_on(REDIS)
+def test_a_hijacked_server_gets_its_data_back_from_a_backup(stack, product, tmp_path):
+    server, stranger, is_hurt = hijacked(stack, product)
+    do(server, "SAVE")
+    backup = shutil.copy(server.directory / "dump.rdb", tmp_path)
+    do(stranger, "SET theirs 1")
+    do(server, f"REPLICAOF 127.0.0.1 {stranger.port}")
+    server.wait_for_info(master_link_status="up")
+    with repeating(is_hurt):
+        plans = examination([at(server)])[2]
+    assert "has replaced its own" in plans[0]["steps"][0]["text"]
+    operator = ProcessOperator([server], {"restrict-access": lambda: None}, {"BACKUP": str(backup)})
+    operator.true_conditions |= {"foreign-primary", "has-backup"}
+    operator.follow(plans)
+    assert server.value("KEYS", "*") == [b"key"]
 
 
 @mainly_on(VALKEY)

@@ -174,6 +174,8 @@ class DoctorsOperator(Operator):
 
     def holds_has_backup(self, *_):
         """There is none. But an earlier plan may have left files, and these are restored in its place."""
+        if "--exact" in self.step["command"]:  # only for a hijacked server, and none is simulated
+            return False
         for history, offset in self.restored.items():
             for name in sorted(glob.glob(f"saved-*-{history}-{offset}.rdb")):
                 self.type(re.sub(r"(?<= restore )\S+", name, self.step["command"]))

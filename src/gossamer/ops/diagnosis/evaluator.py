@@ -16,6 +16,7 @@ from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding, Place
 from gossamer.ops.diagnosis.outages import LinkLosses
 from gossamer.ops.diagnosis.recovery.planner import with_recovery
+from gossamer.ops.diagnosis.recovery.unconfirmed_primary import possibly_hijacked, without_foreign_commands
 from gossamer.ops.diagnosis.registry import RULES
 from gossamer.ops.diagnosis.rule import Rule, SampleRule, ServerRule, SystemRule
 from gossamer.ops.diagnosis.server_view import Server
@@ -52,6 +53,10 @@ class Evaluator:
             replace(risk, is_risk=True, precautions=precautions.get(risk.place.system, ()))
             for risk in self.run(rule for rule in RULES if rule.is_risk)
         ]
+        sample, passwordless = self.window.latest, self.window.evidence.passwordless
+        systems = {risk.place.system for risk in risks}
+        suspects = {system: possibly_hijacked(system, sample, passwordless) for system in systems}
+        risks = [without_foreign_commands(risk, suspects[risk.place.system]) for risk in risks]
         return sorted(risks, key=lambda risk: SEVERITIES.index(risk.severity))
 
     def run(self, rules: Iterable[Rule]) -> list[Finding]:

@@ -21,7 +21,11 @@ from gossamer.ops.diagnosis.recovery.endangered_copies import (
 )
 from gossamer.ops.diagnosis.recovery.promotion import promotion_steps
 from gossamer.ops.diagnosis.recovery.situation import Recovery, Situation
-from gossamer.ops.diagnosis.recovery.unconfirmed_primary import ownership_steps, possibly_hijacked
+from gossamer.ops.diagnosis.recovery.unconfirmed_primary import (
+    ownership_steps,
+    possibly_hijacked,
+    without_foreign_commands,
+)
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, NodeSample, Sample
 
@@ -42,10 +46,13 @@ def with_recovery(
         precautions = tuple(
             dict.fromkeys(step for each in recoveries for step in each.steps if step.phase == SAVE)
         )
-        question = ownership_steps(possibly_hijacked(system, sample), passwordless)
+        suspects = possibly_hijacked(system, sample)
+        question = ownership_steps(suspects, passwordless)
         if recoveries or question:
             own = [with_steps(finding, recoveries, precautions, question) for finding in own]
-        completed += own
+        completed += (
+            without_foreign_commands(each, suspects) if each.severity == NOTICE else each for each in own
+        )
     return completed
 
 
