@@ -13,7 +13,6 @@ from gossamer.ops.cluster.best_copy import refuse_worse_copy, why_worse_than
 from gossamer.ops.cluster.plan import RESUME
 from gossamer.ops.cluster.takeover import accept_choice, read_candidate
 from gossamer.ops.common.client import Unreachable
-from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Stop, stop_on
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem
@@ -100,25 +99,24 @@ def choose_orphan(
     silent: Sequence[Address],
 ) -> InspectedServer:
     """The replica of the failed primary that --force promotes. Raises Stop."""
-    request, printer = run.request, run.session.printer
+    request = run.request
     if not orphans:
-        example = printer.quoted(tool_command("failover", "REPLICA,REPLICA", "--force"))
+        example = run.forced_command(["REPLICA,REPLICA"], request.to)
         raise Stop(f"[ERR] {old.problem}. Name its replicas: {example}.")
     servers = [*orphans, *opened.primaries(), *(address for address in silent if address != old.address)]
-    forced = tool_command("failover", ",".join(map(str, servers)), "--force")
     if not request.force:
         raise Stop(
             f"[ERR] {old.problem}: unreplicated writes would be lost. "
-            f"--force promotes a replica: {printer.quoted(forced)}."
+            f"--force promotes a replica: {run.forced_command(servers, request.to)}."
         )
     if request.to is None:
         choice = choose_successor(orphans, read_candidate)
-        command = printer.quoted(forced.with_arguments("--to", choice.best))
+        command = run.forced_command(servers, choice.best.address)
         return accept_choice(run.session, choice, f"Name the replica whose data you want to keep: {command}.")
     named = opened.find(request.to)
     if named is None or named not in orphans:
         raise Stop(
             f"[ERR] {request.to} is not a reachable replica of {old.address}. "
-            f"To promote one that answers, run {printer.quoted(forced)}."
+            f"To promote one that answers, run {run.forced_command(servers, None)}."
         )
     return named

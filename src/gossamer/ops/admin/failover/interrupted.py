@@ -20,7 +20,7 @@ from gossamer.ops.admin.named_servers import follows
 from gossamer.ops.cluster.best_copy import refuse_worse_copy
 from gossamer.ops.cluster.takeover import read_candidate
 from gossamer.ops.common.client import Unreachable
-from gossamer.ops.common.commands import cli_command, tool_command
+from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import ReplicationStatus, status_of
 from gossamer.ops.common.session import Session, Stop
@@ -130,8 +130,7 @@ def require_consent_to_discard(
     """Raise Stop unless the user gives up the orphan's newer writes, and the primary's copy may replace its data."""
     if not (run.request.force and run.request.to == primary.address):
         demotion = replicaof_command(run.session, primary.address, orphan.address)
-        everyone = ",".join(map(str, opened.servers))
-        promotion = run.session.printer.quoted(tool_command("failover", everyone, "--force", "--to", orphan))
+        promotion = run.forced_command(opened.servers, orphan.address)
         raise Stop(
             f"[ERR] {orphan} has writes that {primary} lacks. To keep them and lose the primary's data, run "
             f"{demotion}, and then {promotion}. To discard them, pass --force --to {primary}."

@@ -10,13 +10,14 @@ FAILOVER whose successor has stopped.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from dataclasses import dataclass
 
 from gossamer.ops.admin.failover.journal import FailoverJournal
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.common.waiting import STALL_S
 
 
 @dataclass(frozen=True)
@@ -45,6 +46,28 @@ class FailoverRun:
         if self.target.sentinel_name:
             server = f"sentinel://{server}/{self.target.sentinel_name}"
         return self.session.printer.quoted(tool_command("doctor", server))
+
+    def forced_command(self, servers: Iterable[object], to: Address | None) -> str:
+        """The user's command with --force, for these servers and this successor, for use within a sentence.
+
+        It lacks --yes, because the user has not agreed to its plan.
+        """
+        request, options = self.request, self.session.options
+        names = list(map(str, servers))
+        arguments: list[object] = ["--force"]
+        if to is not None:
+            arguments += ["--to", to]
+        elif request.steps_down:
+            names.insert(0, str(self.target.seeds[0]))  # --step-down refers to the first server
+            arguments.append("--step-down")
+        if request.allows_loss:
+            arguments.append("--allow-loss")
+        if options.wait_s != STALL_S:
+            arguments += ["--wait", f"{options.wait_s:g}s"]
+        if options.dry_run:
+            arguments.append("--dry-run")
+        command = tool_command("failover", ",".join(dict.fromkeys(names)), *arguments)
+        return self.session.printer.quoted(command)
 
 
 @dataclass(frozen=True)

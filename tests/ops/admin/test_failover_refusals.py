@@ -1,0 +1,45 @@
+"""What `gossamer failover` recommends, and what it leaves behind, if it does not fail over."""
+
+import re
+
+import pytest
+
+from sim.tools.kit import KitWorld
+from sim.tools.systems import Replicated
+
+pytestmark = pytest.mark.slow
+
+
+def advice_of(world, line):
+    (advice,) = re.findall(r"`gossamer (failover [^`]+)`", world.run(line).text)
+    return advice
+
+
+def test_the_advice_to_force_a_failover_keeps_the_request():
+    with KitWorld() as world:
+        primary, first, second = Replicated(world, 2).servers
+        primary.kill()
+        world.sleep(1)
+        line = f"failover {first},{second} --to {second}"
+        options = "--wait 7s --dry-run"
+        assert advice_of(world, f"{line} {options}").endswith(f"--force --to {second} {options}")
+        mistyped = f"failover {first},{second} --to {primary} --force --allow-loss"
+        assert advice_of(world, mistyped).endswith("--force --allow-loss")
+        world.succeed(advice_of(world, f"{line} --yes"), "yes\n")
+        assert (first.info()["role"], second.info()["role"]) == ("slave", "master")
+
+
+def test_the_advice_to_force_a_step_down_names_the_same_server_first():
+    with KitWorld() as world:
+        system = Replicated(world)
+        primary, replica = system.servers
+        primary.value("SET", "key", 1)
+        world.sleep(1)
+        replica.value("CONFIG", "SET", "masterauth", "wrong", "masteruser", "nobody")
+        primary.kill()
+        (primary.directory / "dump.rdb").unlink(missing_ok=True)
+        primary.start()
+        advice = advice_of(world, f"failover {primary},{replica} --step-down")
+        assert advice == f"failover {primary},{replica} --force --step-down"
+        world.succeed(advice, "yes\n")
+        assert replica.info()["role"] == "master" and primary.value("GET", "key") == b"1"
