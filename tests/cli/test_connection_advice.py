@@ -73,6 +73,23 @@ def test_the_doctors_read_only_user_is_not_offered_for_a_change():
         assert complete and all(line.endswith(f"--password-file {PASSWORD_FILE}") for line in complete)
 
 
+def test_a_status_gives_the_other_site_no_password():
+    with KitWorld() as world:
+        world.require_password()
+        login = f"--password-file {PASSWORD_FILE}"
+        old, new = (Replicated(world, 0, name) for name in "ab")
+        service = world.start(f"standby run {old} {new} {login}")
+        assert service.wait_for_text("follows")
+        world.sleep(PROVABLE_S)
+        service.kill()
+        world.succeed(f"standby promote {new} {login}")
+        status = world.run(f"standby status {new} {login}").text
+        advice = f'gossamer standby rejoin {old} "redis://:${{SECOND_PASSWORD:?}}@{new}"'
+        assert f"`{advice}`" in status and f"name {old} by a URL" in status
+        completed = advice.replace(str(old), f"redis://:{world.password}@{old}")
+        world.succeed(shell_words(completed, {"SECOND_PASSWORD": world.password}))
+
+
 def test_a_standbys_report_has_no_connection_options_and_its_status_adds_them():
     with KitWorld() as world:
         world.require_password()

@@ -15,6 +15,7 @@ from gossamer.ops.common.advice import READING_USERS, CommandPrinter, printer_fo
 from gossamer.ops.common.commands import (
     SUBCOMMAND_RIGHTS,
     WITH_SECOND_SERVER,
+    WITH_TWO_SITES,
     Command,
     cli_command,
     restore_command,
@@ -43,6 +44,9 @@ allowed-peers = ["c:3"]
 [other]
 seeds = ["b:2"]
 password = "SEKRET"
+
+[plain]
+seeds = ["a:1"]
 
 [viewer]
 seeds = ["a:1"]
@@ -79,7 +83,7 @@ def printed(command, *texts, **options):
         (restore_command("saved.rdb", "b:2"), "restore saved.rdb b:2 {}"),
         (cli_command("b:2", "SAVE"), "cli -h b -p 2 {} SAVE"),
         (cli_command("b:2", "GET", "--user"), "cli -h b -p 2 {} GET --user"),
-        (REJOIN, "standby rejoin a:1 b:2 {}"),
+        (tool_command("compare", "a:1", "b:2"), "compare a:1 b:2 {}"),
     ],
 )
 def test_every_form_of_target_gets_the_login(command, expected):
@@ -124,6 +128,24 @@ def test_two_sites_keep_their_different_logins():
     *_, first, second = shell_words(line, {"SECOND_PASSWORD": "SEKRET"})
     access = parse_target(second).access
     assert (first, access.user, access.password, access.tls.ca_file) == ("@main", "bob", "SEKRET", "ca")
+
+
+def test_two_named_sites_share_their_options():
+    for command in (REJOIN, tool_command("standby rejoin", "OTHER", "SITE")):
+        line = printed(command, "a:1", "b:2", user="ada", password=password_from_file("pw"))
+        assert f"gossamer {line}" == f"{command.line()} --user ada --password-file pw"
+
+
+def test_a_site_that_the_user_has_not_named_gets_nothing_of_the_other():
+    assert printed(REJOIN, "@other") == "standby rejoin a:1 @other"
+    assert printed(REJOIN, "a:1") == "standby rejoin a:1 b:2"
+    for target in ("a:1", "@plain"):
+        printer = printer_of(target, user="bob", password=password_from_file("pw"), tls=Tls("ca"))
+        line = printer.line(REJOIN)
+        assert not any(option in line for option in ("--tls", "--cacert", "--user", "--password-file"))
+        words = shell_words(line, {"FIRST_PASSWORD": "SEKRET"})
+        own = parse_target(words[words.index("b:2") - 1]).access
+        assert (own.user, own.password, own.tls.ca_file) == ("bob", "SEKRET", "ca")
 
 
 def test_a_server_is_reached_by_the_name_in_its_certificate():
@@ -221,7 +243,9 @@ REQUIRED_ARGUMENTS = defaultdict(
 
 @pytest.mark.parametrize("name", SUBCOMMAND_RIGHTS)
 def test_a_command_with_every_option_parses(name):
-    line = with_every_option().line(Command(name, "a:1", REQUIRED_ARGUMENTS[name]))
+    (first,) = with_every_option().targets
+    second = [replace(first, seeds=(Address("b", 2),))] if name in WITH_TWO_SITES else []
+    line = CommandPrinter([first, *second]).line(Command(name, "a:1", REQUIRED_ARGUMENTS[name]))
     words = shell_words(line, {"SENTINEL_PASSWORD": "own"})
     subcommand = all_subcommands()[name]
     if words[0] == "cluster":

@@ -84,7 +84,7 @@ class Scenario:
         return dict.fromkeys(("HOST:PORT", "TARGET"), str(self.systems[0]))
 
     def login(self):
-        """The options that the operator adds to his own commands, and never to a recommended one."""
+        """The options that the operator adds to his own commands; to a recommended one only if told to."""
         return ["--password-file", PASSWORD_FILE] if self.world.password else []
 
     def destroyed(self):

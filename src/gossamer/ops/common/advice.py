@@ -1,7 +1,7 @@
 """Prints the commands that a tool recommends, with the options by which the user has connected.
 
 Invariants: a printed command contains no password, sends none to an address that the user has excluded, and has no
-login that is known to lack the rights for it.
+login that is known to lack the rights for it. The login and TLS of one site of a pair are not given to the other.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.common.commands import Argument, Command, command_line
+from gossamer.ops.common.commands import WITH_TWO_SITES, Argument, Command, command_line
 from gossamer.ops.common.connection_options import (
     Options,
     login_options,
@@ -72,11 +72,15 @@ class CommandPrinter:
         sites = self.sites_of(command, system)
         if not sites:
             return command.line()
-        if not all(may_receive_login(site) for site in sites):
-            return line_for_excluded_server(command, sites)
-        if self.lacks_rights(command, system):
-            return line_without_login(command, sites)
-        return line_with_login(command, sites)
+        is_excluded = not all(may_receive_login(site) for site in sites)
+        if is_excluded or self.lacks_rights(command, system):
+            sites = [without_login(site) for site in sites]
+        known = [site if self.is_named(site) else None for site in sites]
+        if command.subcommand in WITH_TWO_SITES and None in known:
+            line = line_with_unknown_site(command, known)
+        else:
+            line = line_with_login(command, sites)
+        return without_environment_login(line) if is_excluded else line
 
     def quoted(self, command: Command, system: str = "") -> str:
         """The command for use within a sentence."""
@@ -96,6 +100,12 @@ class CommandPrinter:
         return [
             replace(site, access=(owner or known).access) for site, owner in zip(sites, owners, strict=True)
         ]
+
+    def is_named(self, site: Target) -> bool:
+        """Whether a site is one of the user's targets. If there are several, a placeholder stands for one of them."""
+        if not site.seeds:
+            return len(self.targets) > 1
+        return any(not set(each.seeds).isdisjoint(site.seeds) for each in self.targets)
 
     def owner_of(self, site: Target, system: str) -> Target | None:
         """The user's target that a server belongs to."""
@@ -158,16 +168,45 @@ def may_receive_login(site: Target) -> bool:
     return all(site.access.allows(seed) and (limit is None or seed in limit) for seed in site.seeds)
 
 
-def line_for_excluded_server(command: Command, sites: Sequence[Target]) -> str:
-    """The command without a login, also without one from the environment."""
+def without_environment_login(line: str) -> str:
+    """A command line that does not get the passwords in the environment."""
     variables = [name for name in (PASSWORD_VARIABLE, SENTINEL_PASSWORD_VARIABLE) if os.environ.get(name)]
-    return " ".join([*(f"{name}=" for name in variables), line_without_login(command, sites)])
+    return " ".join([*(f"{name}=" for name in variables), line])
 
 
-def line_without_login(command: Command, sites: Sequence[Target]) -> str:
-    """The command with addresses in place of each @NAME, which would bring the login back."""
-    anonymous = [replace(site, access=replace(site.access.without_login(), entry=None)) for site in sites]
-    return line_with_login(command, anonymous)
+def without_login(site: Target) -> Target:
+    """The site without a login, and without its @NAME, which would bring the login back."""
+    return replace(site, access=replace(site.access.without_login(), entry=None))
+
+
+def line_with_unknown_site(command: Command, sites: Sequence[Target | None]) -> str:
+    """The command for a pair, of which the user has not named both sites. The others are None.
+
+    Options apply to both sites, so the login and TLS of the known one are part of its name.
+    """
+    servers: list[Argument] = []
+    options: Options = {}
+    for site, server, variable in zip(sites, command.servers(), SITE_PASSWORDS, strict=False):
+        if site is None:
+            servers.append(server)
+            continue
+        access, entry = site.access, site.access.entry
+        if entry is not None and is_whole_entry(site, command) and not has_login_or_tls(entry.given):
+            servers.append(f"@{entry.name}")
+            access = entry.given
+        elif has_login_or_tls(access):
+            is_in_environment = access.password == os.environ.get(PASSWORD_VARIABLE)
+            servers.append(site_url(site, "" if is_in_environment else variable))
+        else:
+            servers.append(target_text(site))
+        options = route_options(replace(access, tls=None), site.seeds)
+    return command_line(command, servers, option_words(options))
+
+
+def has_login_or_tls(access: Access) -> bool:
+    """Whether an access has more of these than the password in the environment."""
+    has_password = access.password not in ("", os.environ.get(PASSWORD_VARIABLE))
+    return has_password or bool(access.user) or access.tls is not None
 
 
 def line_with_login(command: Command, sites: Sequence[Target]) -> str:

@@ -40,10 +40,10 @@ READING_RIGHTS: Final = frozenset(
 CONTAINER_COMMANDS: Final = frozenset(
     "acl client cluster command config function latency memory object script sentinel slowlog".split()
 )
+# These name two sites, each of which may have its own login and TLS.
+WITH_TWO_SITES: Final = frozenset(("standby run", "standby switchover", "standby rejoin"))
 # These also connect to their first argument after the server.
-WITH_SECOND_SERVER: Final = frozenset(
-    ("cluster add-node", "compare", "standby run", "standby switchover", "standby rejoin")
-)
+WITH_SECOND_SERVER: Final = WITH_TWO_SITES | {"cluster add-node", "compare"}
 
 
 @dataclass(frozen=True)

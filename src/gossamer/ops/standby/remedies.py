@@ -65,7 +65,8 @@ def commands_in(error: BaseException) -> dict[str, Command]:
 def status_printer(site: Site) -> CommandPrinter:
     """The printer for commands that name the other site as this one has stored it.
 
-    Applications can write a site's record, but not its role mark. So only the peer in the mark gets the login.
+    Applications can write a site's record, but not its role mark. So a command with another peer than that in the mark
+    gets no login.
     """
     addresses = {*site.target.seeds, *site.nodes(), *site.router.system.sentinels}
     if site.marked is not None:

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Final
 
+from gossamer.ops.common.advice import CommandPrinter, has_login_or_tls
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import unless_denied
 from gossamer.ops.common.discovery import Connect
@@ -17,7 +18,7 @@ from gossamer.ops.standby.full_memory import CACHE_EVICTED, EVICTED, evicted_sin
 from gossamer.ops.standby.logins import outdated_copies
 from gossamer.ops.standby.progress import StoredProgress
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection
-from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, record_key
+from gossamer.ops.standby.records import ACTIVE, ANCHOR, FORMER, STANDBY, Report, SiteState, record_key
 from gossamer.ops.standby.remedies import (
     Remedies,
     promote_command,
@@ -108,28 +109,39 @@ def read_status(
     printer = status_printer(site)
     status.problems, status.warnings = reported_problems(report, printer), list(report.warnings)
     if state.role == FORMER or state.is_promoted:
-        rejoin = (
-            rejoin_command(state.peer, site) if state.role == ACTIVE else rejoin_command(site, state.peer)
-        )
-        hint = f"{printer.quoted(rejoin)} makes the old site its standby"
+        hint = rejoin_advice(site, state, printer)
         status.state, status.standby = "promoted", None
         status.problems = [f"{status.active} was promoted, and has no standby; {hint}"]
     else:
-        (describe_standby if state.role == STANDBY else describe_active)(site, status)
-        if status.complete_until_ms:
-            status.lag_s = max(site.read_ms() - status.complete_until_ms, 0) / 1000
-        if status.state == "stopped":
-            status.problems.append("nothing is copying" if report.problems else STOPPED)
-        if status.lag_s is not None and status.lag_s > max_lag_s:
-            status.problems.append(f"the standby is {status.lag_s:.1f} s behind")
-        if site.has_lost_records():
-            status.problems.append(f"{site} was flushed or has lost keys; see `gossamer standby run`")
+        describe_copy(site, status, report, max_lag_s)
     check_protection(site, status, nodes)
     for address, node in nodes.items():
         if node.is_protected is not None:
             lines = [*node.warnings, *outdated_copies(address, (protection or own).readings[address])]
             status.warnings += [line for line in lines if line not in status.warnings]
     return status
+
+
+def describe_copy(site: Site, status: SiteStatus, report: Report, max_lag_s: float) -> None:
+    """Add the state, the lag and the problems of the copy between an active site and its standby."""
+    (describe_standby if status.role == STANDBY else describe_active)(site, status)
+    if status.complete_until_ms:
+        status.lag_s = max(site.read_ms() - status.complete_until_ms, 0) / 1000
+    if status.state == "stopped":
+        status.problems.append("nothing is copying" if report.problems else STOPPED)
+    if status.lag_s is not None and status.lag_s > max_lag_s:
+        status.problems.append(f"the standby is {status.lag_s:.1f} s behind")
+    if site.has_lost_records():
+        status.problems.append(f"{site} was flushed or has lost keys; see `gossamer standby run`")
+
+
+def rejoin_advice(site: Site, state: SiteState, printer: CommandPrinter) -> str:
+    """How to restore the pair after a promotion. The login and TLS of the other site are unknown here."""
+    rejoin = rejoin_command(state.peer, site) if state.role == ACTIVE else rejoin_command(site, state.peer)
+    advice = f"{printer.quoted(rejoin)} makes the old site its standby"
+    if has_login_or_tls(site.target.access) and not state.peer.startswith("@"):
+        advice += f" (name {state.peer} by a URL or @NAME with its own login and TLS)"
+    return advice
 
 
 def unreported_evictions(site: Site, progress: StoredProgress) -> list[str]:

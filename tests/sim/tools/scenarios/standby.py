@@ -4,6 +4,7 @@ import math
 import re
 from collections import Counter
 
+from gossamer.ops.common.advice import SITE_PASSWORDS
 from gossamer.ops.standby import durability, full_memory, promotion
 from gossamer.ops.standby.copying import StandbyCopy, StandbyGuard
 from gossamer.ops.standby.keeper import SiteKeeper
@@ -51,6 +52,10 @@ REPAIRED = "another client has written"  # the status shows that for ten minutes
 ALARMS = re.compile(
     r"has lost|have lost writes|lacks data|without its data|was flushed|been promoted|was writable|has written"
 )
+
+
+def has_login(line):
+    return any(word in line for word in (PASSWORD_FILE, *SITE_PASSWORDS))
 
 
 class Sites(Scenario):
@@ -287,12 +292,15 @@ class Sites(Scenario):
             chosen = self.applications.chosen
             advice = [re.findall(r"`(gossamer standby (?:promote|rejoin) [^`]+)`", line) for line in problems]
             # Both sites report a problem. One that has no role mark gives no login for the other's address.
-            advice.sort(key=lambda lines: not all(PASSWORD_FILE in line for line in lines))
+            advice.sort(key=lambda lines: not all(map(has_login, lines)))
             lines = next((each for each in advice if each and each in earlier), [])
             earlier = [] if lines else advice
             known = {"SITE": name_of(chosen), "OTHER": name_of(self.applications.other(chosen))}
+            known |= dict.fromkeys(SITE_PASSWORDS, self.world.password)
             for line in lines:
-                self.execute(shell_words(line, known))
+                # A status knows only its own site's login, and asks the operator for that of the other.
+                other_login = self.login() if has_login(line) and PASSWORD_FILE not in line else []
+                self.execute([*shell_words(line, known), *other_login])
         return problems
 
     def operate(self):
@@ -331,10 +339,10 @@ class Sites(Scenario):
     # -- the rules ------------------------------------------------------------------------------------------
 
     def check_advice(self):
-        wrong = f"standby rejoin {self.applications.chosen.servers[0]} "
+        wrong = rf'standby rejoin (\S*@)?{self.applications.chosen.servers[0]}[ "]'
         for run in [self.service, *self.world.runs] if self.applications.is_divided else ():
-            if wrong in run.text[self.advised_from.get(run, 0) :]:
-                self.world.violate("unsafe advice", f"{run.words[1]} advises {wrong}")
+            if found := re.search(wrong, run.text[self.advised_from.get(run, 0) :]):
+                self.world.violate("unsafe advice", f"{run.words[1]} advises {found[0]}")
 
     def check_alarms(self):
         """A tool may say only of an endangered site that it has lost something. Otherwise `run` never gives up."""
