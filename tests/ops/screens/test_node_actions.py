@@ -12,6 +12,8 @@ from gossamer.ops.screens import node_actions
 from gossamer.ops.screens.key_samples import KeySampler
 from gossamer.ops.screens.metrics import exposition
 from gossamer.ops.screens.readings import Readings, seconds_between
+from sim.tools.kit import KitWorld
+from sim.tools.systems import Replicated
 from support.tools.tool_runs import Stage
 
 pytestmark = pytest.mark.processes
@@ -79,3 +81,32 @@ def test_the_costliest_command_comes_first_and_is_exported(stage):
     assert 'role="master"' in lines["redis_instance_info"] and 'role="primary"' in lines["redis_db_keys"]
     assert 'quantile="99.9"' in lines["redis_latency_percentiles_usec"]
     assert int(lines["redis_slowlog_length"].split()[-1]) >= 1
+
+
+def test_the_doctor_examines_the_replicas_that_the_monitor_knows():
+    with KitWorld() as world:
+        primary = Replicated(world, 2).primary()
+        primary.value("SET", "key", 1)
+        world.sleep(1)
+        with monitor_of(primary) as monitor:
+            monitor.poll()
+            primary.kill()
+            world.sleep(1)
+            monitor.poll()
+            findings = node_actions.doctor_findings(monitor)
+        assert findings[0]["fix"].startswith(f"Keep {primary} from restarting"), findings
+
+
+def test_the_known_servers_change_neither_the_name_nor_the_allowed_peers():
+    with KitWorld() as world:
+        primary, allowed, excluded = Replicated(world, 2).servers
+        with monitor_of(primary, allowed_peers=str(allowed)) as monitor:
+            monitor.poll()
+            (system,) = monitor.systems
+            target = node_actions.with_known_servers(system)
+        assert str(target) == system.name
+        assert {str(seed) for seed in target.seeds if target.access.allows(seed)} == {
+            str(primary),
+            str(allowed),
+        }
+        assert str(excluded) in map(str, target.seeds)

@@ -25,10 +25,11 @@ from gossamer.ops.common.key_encoding import decoded_key
 from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, SessionOptions, Stop
-from gossamer.ops.common.targets import PASSWORD_VARIABLE, LocationError
+from gossamer.ops.common.targets import PASSWORD_VARIABLE, LocationError, Target
 from gossamer.ops.diagnosis.acl_users import ListedRights
 from gossamer.ops.doctor.examination import examine, gather
 from gossamer.ops.sampling.client_list import client_fields
+from gossamer.ops.sampling.followed import FollowedSystem
 from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.sampling.monitor_link import MonitorLink
 from gossamer.ops.sampling.samples import REPLICA, Sample, number_of
@@ -110,7 +111,7 @@ def doctor_findings(monitor: Monitor) -> Table:
     """The findings of `gossamer doctor`."""
     targets = [system.target for system in monitor.systems]
     try:
-        collection = gather(targets, Connection)
+        collection = gather([with_known_servers(system) for system in monitor.systems], Connection)
     except (Unreachable, Refused, SeveralPrimaries) as error:
         raise ActionError(printable(str(error))) from None
     printer = CommandPrinter(targets, ListedRights(collection.evidence.users).may_run)
@@ -126,6 +127,16 @@ def doctor_findings(monitor: Monitor) -> Table:
         }
         for each in examine(collection).findings
     ]
+
+
+def with_known_servers(system: FollowedSystem) -> Target:
+    """A system's target with its known servers as further seeds, because a seed that is down leads to no others.
+
+    The first seed, which may be the name, and the access stay the same. So the allowed peers do not include them.
+    """
+    known = system.sentinels or [node.address for node in system.nodes()]
+    members = [address for address in known if address not in system.unrelated]
+    return replace(system.target, seeds=tuple(dict.fromkeys([*system.target.seeds, *members])))
 
 
 def backups(location: str) -> Table:
