@@ -43,3 +43,11 @@ def test_the_advice_to_force_a_step_down_names_the_same_server_first():
         assert advice == f"failover {primary},{replica} --force --step-down"
         world.succeed(advice, "yes\n")
         assert replica.info()["role"] == "master" and primary.value("GET", "key") == b"1"
+
+
+def test_an_unreachable_successor_is_not_listed_as_a_choice():
+    with KitWorld() as world:
+        primary, allowed, excluded = Replicated(world, 2).servers
+        run = world.run(f"failover {primary} --to {excluded} --allowed-peers {allowed} --yes")
+        reason, _, choices = run.text.partition("reachable replicas are: ")
+        assert run.status == 1 and "allowed" in reason and choices.strip() == str(allowed), run

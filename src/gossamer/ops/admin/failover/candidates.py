@@ -39,8 +39,9 @@ def choose_replica(run: FailoverRun, opened: OpenSystem) -> InspectedServer:
         refuse_diverged(named)
         successor = named
     else:
-        known = ", ".join(str(node.address) for node in shard.replicas) or "none"
-        raise Stop(f"[ERR] {wanted} is not a reachable replica; replicas are: {known}")
+        reason = next((f" ({text})" for node, text in opened.absent if node.address == wanted), "")
+        known = ", ".join(str(node.address) for node in shard.replicas if opened.find(node.address)) or "none"
+        raise Stop(f"[ERR] {wanted} is not a reachable replica{reason}; reachable replicas are: {known}")
     check_rejections(run, successor)
     return successor
 
