@@ -51,3 +51,48 @@ def test_an_unreachable_successor_is_not_listed_as_a_choice():
         run = world.run(f"failover {primary} --to {excluded} --allowed-peers {allowed} --yes")
         reason, _, choices = run.text.partition("reachable replicas are: ")
         assert run.status == 1 and "allowed" in reason and choices.strip() == str(allowed), run
+
+
+def planned(world, line):
+    return world.succeed(f"{line} --dry-run --json").json()["plan"]
+
+
+def test_a_refused_handover_leaves_no_journal():
+    with KitWorld() as world:
+        primary, replica = Replicated(world).servers
+        primary.value("ACL", "SETUSER", "default", "-failover")
+        run = world.run(f"failover {primary} --yes")
+        assert run.status == 1 and "journal" not in run.text, run
+        assert planned(world, f"failover {primary}").startswith(f"{replica} takes over")
+
+
+def test_a_handover_that_times_out_leaves_no_journal():
+    with KitWorld() as world:
+        primary, replica = Replicated(world).servers
+        replica.isolate()
+        primary.value("SET", "key", 1)
+        run = world.run(f"failover {primary} --wait 1s --yes")
+        assert "nothing has changed" in run.text and "journal" not in run.text, run
+        assert planned(world, f"failover {primary}").startswith(f"{replica} takes over")
+
+
+def test_a_refused_promotion_leaves_no_journal():
+    with KitWorld() as world:
+        primary, replica = Replicated(world).servers
+        primary.kill()
+        replica.value("ACL", "SETUSER", "default", "-replicaof")
+        world.sleep(1)
+        assert "NOPERM" in world.run(f"failover {replica} --force --yes").text
+        primary.start()
+        assert world.until(lambda: replica.info()["master_link_status"] == "up")
+        assert planned(world, f"failover {replica}").startswith(f"{replica} takes over")
+
+
+def test_the_journal_is_kept_if_the_successor_cannot_tell_its_role():
+    with KitWorld() as world:
+        primary, replica, _ = Replicated(world, 2).servers
+        world.before_request.append(lambda sock, data: b"TIMEOUT" in data and replica.kill())
+        run = world.run(f"failover {primary} --to {replica} --wait 1s --yes")
+        world.before_request.pop()
+        assert run.status == 1 and "The journal is kept" in run.text, run
+        assert planned(world, f"failover {primary}").startswith("An earlier failover was interrupted")

@@ -72,9 +72,9 @@ def plan_forced_promotion(run: FailoverRun, opened: OpenSystem, silent: Sequence
         absent = list(silent)
         if old.address not in silent and opened.find(old.address) is None:
             absent.insert(0, old.address)
-        run.journal.begin(old.address, successor, followers, absent)
         with stop_on(Unreachable, suffix=RESUME):
-            promote_alone(successor)
+            with run.journal.promoting(old.address, successor, followers, absent):
+                promote_alone(successor)
             run.journal.record_promotion(successor)
         caution = "" if old.is_in_loop else f" Do not restart {old.address} as a primary."
         session.print_line(f"[OK] {successor} is the primary.{caution}")

@@ -5,13 +5,15 @@ The servers cannot always tell a chain of replicas or a priority that an interru
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.replication import ReplicationStatus, status_of
-from gossamer.ops.common.session import Session
+from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address, Target, TargetError, parse_address
 from gossamer.ops.topology.sentinel_promotion import PriorityChanges
@@ -46,10 +48,34 @@ class Attempt:
         return lacks_writes(candidate_of(candidate), candidate_of(other))
 
 
+def are_roles_unchanged(
+    successor: InspectedServer, before: ReplicationStatus, primaries: Sequence[InspectedServer]
+) -> bool:
+    """Whether the servers prove that the successor has not been promoted, and that no handover is under way.
+
+    A server that has been promoted, even briefly, has a new replication ID.
+    """
+    try:
+        for primary in primaries:  # first, because only a handover could still promote the successor
+            status = status_of(primary, "replication")
+            if not status.is_primary or status.is_handing_over:
+                return False
+            if before.is_linked and status.replication_id != before.replication_id:
+                return False
+        after = status_of(successor, "replication")
+    except (Unreachable, Refused):
+        return False
+    return after.is_replica and (after.primary, after.replication_id) == (
+        before.primary,
+        before.replication_id,
+    )
+
+
 class FailoverJournal:
     def __init__(self, session: Session, target: Target) -> None:
         self.file = Journal("failover", [str(target.seeds[0]), target.sentinel_name], session.options.journal)
         self.end = self.file.end
+        self.session = session
 
     def read(self) -> Attempt | None:
         """The failover of an interrupted run; None if there is no journal, or it is damaged."""
@@ -72,14 +98,44 @@ class FailoverJournal:
         new: InspectedServer,
         followers: Sequence[InspectedServer],
         absent: Sequence[Address],
-    ) -> None:
-        """Record a failover without Sentinels."""
+    ) -> ReplicationStatus:
+        """Record a failover without Sentinels. Returns the successor's status before it."""
         status = status_of(new, "replication")
         run_ids = [run_id for each in (new, *followers) if (run_id := each.info("server").run_id)]
         addresses = [*(each.address for each in followers), *absent]
         self.write(
             Attempt(status.quorum.group or status.replication_id, old, new.address, addresses, {}, run_ids)
         )
+        return status
+
+    @contextmanager
+    def promoting(
+        self,
+        old: Address,
+        new: InspectedServer,
+        followers: Sequence[InspectedServer],
+        absent: Sequence[Address],
+    ) -> Iterator[None]:
+        """Record a failover whose first change is the promotion in this block.
+
+        If that is refused or times out, and the servers prove that it had no effect, the record is taken back.
+        After a lost connection it remains, because the request may still arrive.
+        """
+        earlier = self.read()
+        before = self.begin(old, new, followers, absent)
+        try:
+            yield
+        except (Stop, Refused):
+            if not are_roles_unchanged(new, before, [each for each in followers if each.is_primary]):
+                if self.read():
+                    self.session.print_line(
+                        "*** The journal is kept, because this failover may be unfinished."
+                    )
+            elif earlier:
+                self.write(earlier)
+            else:
+                self.end()
+            raise
 
     def record_promotion(self, successor: InspectedServer) -> None:
         """Record where the successor's new replication history branches off."""

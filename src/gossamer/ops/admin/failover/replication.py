@@ -237,9 +237,9 @@ def plan_handover(
 
     def hand_over() -> Address:
         started_s = runtime.monotonic()
-        run.journal.begin(primary.address, successor, followers, absent)
         with stop_on(Unreachable, suffix=RESUME):
-            hand_over_directly(session, primary, successor)
+            with run.journal.promoting(primary.address, successor, followers, absent):
+                hand_over_directly(session, primary, successor)
             if quorum_of(successor).group:
                 for other in others:  # the successor needs their votes
                     send_replicaof(other, address_for_peers(successor))
