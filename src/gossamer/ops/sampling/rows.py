@@ -79,12 +79,20 @@ def state_of(node: NodeSample) -> str:
 
 
 def quorum_text(status: QuorumStatus) -> str:
+    """A server's part in a quorum; for a primary, with the commit lag."""
+    if status.is_follower or not status.group:
+        return membership_text(status)
+    return f"{membership_text(status)}, commit lag {status.lag_ms} ms"
+
+
+def membership_text(status: QuorumStatus) -> str:
+    """A server's part in a quorum, without the measurements that differ in each sample."""
     if status.is_follower:
         return "member" if status.is_member else "no member"
     if not status.group:
         return status.state
     term = status.info.get("quorum_term") or "?"
-    return f"{status.online}/{number_of(len(status.members), 'member')}, term {term}, commit lag {status.lag_ms} ms"
+    return f"{status.online}/{number_of(len(status.members), 'member')}, term {term}"
 
 
 def lag_of(node: NodeSample, sample: Sample) -> Number:

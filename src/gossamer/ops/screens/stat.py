@@ -31,7 +31,7 @@ from gossamer.ops.common.guard import check_change, is_dry_run
 from gossamer.ops.diagnosis.finding import NOTICE
 from gossamer.ops.diagnosis.groups import began, clock_text, culprits, grouped, listed, places
 from gossamer.ops.diagnosis.plan import PlannedStep
-from gossamer.ops.sampling.rows import Number
+from gossamer.ops.sampling.rows import Number, membership_text
 from gossamer.ops.sampling.standby_view import statuses, summaries
 from gossamer.ops.screens import hot_keys
 from gossamer.ops.screens.feed import Feed, StatOptions
@@ -176,7 +176,8 @@ class LinePrinter:
             if name in reading.columns and name not in self.names:
                 self.names += (name,)
                 self.lines = 0
-        members = [(row.address, row.role + row.quorum.partition(", commit lag")[0]) for row in reading.rows]
+        quorums = {node.address: membership_text(node.status.quorum) for node in reading.sample.nodes}
+        members = [(row.address, row.role + quorums.get(row.address, "")) for row in reading.rows]
         members += [(name, each["role"] + each["state"]) for name, each in statuses(reading.sample).items()]
         if members != self.members:
             self.show_members(reading)
