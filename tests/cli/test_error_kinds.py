@@ -104,3 +104,14 @@ def test_a_port_that_expects_tls():
 def test_a_port_without_tls():
     with port_that_answers(b"-ERR unknown command\r\n") as address:
         check_all_subcommands(address, ["--tls", "--insecure"], "failed", None)
+
+
+def test_a_port_that_does_not_answer_the_tls_handshake_has_a_hint(monkeypatch):
+    def time_out(*arguments, **options):
+        raise TimeoutError
+
+    monkeypatch.setattr("ssl.SSLContext.wrap_socket", time_out)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        status, document = failure_of("failover", f"127.0.0.1:{listener.getsockname()[1]}", ["--tls"])
+    assert "during the TLS handshake" in document["error"]
+    assert (status, document["error_kind"]) == (1, "unreachable") and "Check the address" in document["hint"]

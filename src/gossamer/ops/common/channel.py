@@ -159,9 +159,7 @@ class Channel:
                         f"{reason_of(error)} during the TLS handshake; the server may not use TLS on this port "
                         "(--cacert and the other TLS options turn TLS on)"
                     )
-                    raise Unreachable(
-                        self.address, reason, cause=handshake_cause(error), hint=NO_HINT
-                    ) from None
+                    raise Unreachable(self.address, reason, cause=handshake_cause(error)) from None
                 if getattr(error, "verify_code", 0) not in NAME_MISMATCHES:
                     raise
             else:
