@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.ops.diagnosis.server_log import QUOTATION_MAX, quotation
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
-from support.tools.made_fields import alerts, examined
+from support.tools.made_fields import alerts, examined, settings
 from support.tools.made_samples import START
 
 SHUTDOWN = "Redis is now ready to exit, bye bye..."
@@ -80,6 +80,37 @@ def restart(earlier, running=(), uptime_s=5):
 )
 def test_what_has_preceded_a_start(earlier, expected):
     assert restart(earlier) == expected
+
+
+ADVICE = "WARNING Memory overcommit"
+STOPPED = lines(2, 200, ADVICE) + lines(2, 100, SHUTDOWN)
+
+
+@pytest.mark.parametrize(
+    ("log", "daemonize", "variant"),
+    [
+        pytest.param(STOPPED + lines(7, 5, ADVICE), "no", "clean", id="shutdown"),
+        pytest.param(STOPPED + lines(3, 6, ADVICE) + lines(7, 5, ADVICE), "no", "crash", id="kill"),
+        pytest.param(
+            STOPPED + lines(3, 6, ADVICE) + lines(7, 5, ADVICE), "yes", "unknown", id="kill or daemon"
+        ),
+        pytest.param(STOPPED + lines(7, 1, "Failed opening"), "no", "unknown", id="starts leave no line"),
+        pytest.param(
+            STOPPED + lines(3, 50, ADVICE, "Failed opening") + lines(7, 5, ADVICE),
+            "no",
+            "unknown",
+            id="kill or failed start",
+        ),
+        pytest.param(STOPPED + lines(3, 50, ADVICE) + run(7, 5, READY), "no", "unknown", id="level raised"),
+        pytest.param(
+            STOPPED + lines(6, 5, ADVICE) + run(7, 5, READY), "yes", "clean", id="parent of a daemon"
+        ),
+    ],
+)
+def test_a_log_of_warnings_shows_a_shutdown_only_directly_before_the_start(log, daemonize, variant):
+    fields = {"process_id": 7, "uptime_in_seconds": 5} | settings({"daemonize": daemonize})
+    [finding] = examined(fields, hosts={"a:1": HostFacts(whole_log=log[::-1])}, is_collected=True).incidents
+    assert finding.variant == variant
 
 
 def test_a_running_process_with_the_same_port_and_log_has_not_crashed():

@@ -1,7 +1,8 @@
 """Divides a log into the runs of server processes, to tell how the earlier ones have ended.
 
 A killed process logs nothing, so the evidence for a crash is a start that no shutdown precedes. Several servers can
-share a file, and in a container every process has the same ID. `server_log.py` knows the messages.
+share a file, and in a container every process has the same ID. With `loglevel warning`, a run leaves only the advice
+at its start, or no line at all. `server_log.py` knows the messages.
 """
 
 from __future__ import annotations
@@ -42,6 +43,15 @@ class Run:
     @property
     def has_shut_down(self) -> bool:
         return self.has_line(server_log.SHUTDOWN)
+
+    @property
+    def has_logged_start(self) -> bool:
+        return bool(matching(server_log.START_ADVICE, self.lines[:1]))
+
+    @property
+    def has_only_advice(self) -> bool:
+        """Whether it has started, and logged neither an error nor anything else."""
+        return matching(server_log.START_ADVICE, self.lines) == self.lines
 
     def has_line(self, pattern: str) -> bool:
         return bool(matching(pattern, self.lines))
@@ -97,16 +107,17 @@ def is_preamble(run: Run, start: LogLine) -> bool:
     return start.at - run.began_at < PREAMBLE_S and not run.has_line(server_log.START)
 
 
-def runs_of_server(lines: Sequence[LogLine], process_id: str, running: Container[str]) -> list[Run]:
+def runs_of_server(
+    runs: Sequence[Run], process_id: str, running: Container[str], may_daemonize: bool
+) -> list[Run]:
     """The runs of one server, of which the last is that of this process; none if the log cannot tell.
 
     `running` has the IDs of the processes that exist.
     """
-    runs = runs_in(lines)
     present = {run.process_id: run for run in runs}.get(process_id)
     if present is None:
         return []
-    others = [run for run in runs if run is not present and run.is_server()]
+    others = other_servers(runs, present, may_daemonize)
     concurrent_ports = {run.port for run in others if are_concurrent(run, present, running)}
     other_ports = {run.port for run in others} - {"", present.port}
     if not concurrent_ports and not other_ports:
@@ -114,6 +125,32 @@ def runs_of_server(lines: Sequence[LogLine], process_id: str, running: Container
     if not present.port or present.port in concurrent_ports:
         return []  # servers share the file, and the port does not tell this one from the others
     return [*with_port(others, present.port), present]
+
+
+def other_servers(runs: Sequence[Run], present: Run, may_daemonize: bool) -> list[Run]:
+    """The other runs that were servers.
+
+    One that is killed at `loglevel warning` leaves only advice in the log, but so does a process that daemonizes.
+    """
+    advice_shows_server = not present.port and not may_daemonize
+    servers = (run for run in runs if run.is_server() or (advice_shows_server and run.has_only_advice))
+    return [run for run in servers if run is not present]
+
+
+def follows_directly(present: Run, earlier: Run, runs: Sequence[Run]) -> bool:
+    """Whether the log shows that the server has not run between these two of its runs."""
+    if not present.has_logged_start:  # then another run can have left no line either
+        return False
+    between = [
+        run for run in runs if run is not present and earlier.ended_at < run.began_at <= present.began_at
+    ]
+    # A run that has logged its port is known to be another server, or a failed start.
+    return all(run.port or is_parent(run, present) for run in between)
+
+
+def is_parent(run: Run, daemon: Run) -> bool:
+    """Whether a run has only the warnings that precede the start of a daemon."""
+    return run.has_only_advice and daemon.has_line(server_log.START) and is_preamble(run, daemon.lines[0])
 
 
 def with_port(runs: Sequence[Run], port: str) -> list[Run]:

@@ -10,7 +10,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis import server_log
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
-from gossamer.ops.diagnosis.logged_runs import Run, runs_of_server
+from gossamer.ops.diagnosis.logged_runs import Run, follows_directly, runs_in, runs_of_server
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.availability import UNPLANNED
 from gossamer.ops.diagnosis.server_log import host_facts, log_name
@@ -61,12 +61,14 @@ def recent_start(server: Server) -> Iterator[Finding]:
     if uptime_s is None or uptime_s > REPORTED_S:
         return
     facts = host_facts(server)
-    runs = runs_of_server(facts.whole_log, server.node.fields.get("process_id", ""), facts.running_processes)
+    all_runs, process_id = runs_in(facts.whole_log), server.node.fields.get("process_id", "")
+    may_daemonize = server.settings.get("daemonize") != "no"
+    runs = runs_of_server(all_runs, process_id, facts.running_processes, may_daemonize)
     # By the time of the next start, because a killed process may have logged nothing for days.
     crashes = {later.began_at: run for run, later in pairwise(runs) if not run.has_shut_down}
     if any(server.node.at - at <= REPORTED_S for at in crashes):
         yield crashed(server, [run for at, run in crashes.items() if server.node.at - at <= COUNTED_S])
-    elif len(runs) > 1 and runs[-2].has_shut_down:
+    elif len(runs) > 1 and runs[-2].has_shut_down and follows_directly(runs[-1], runs[-2], all_runs):
         why = f"{start_sentence(server)} Its log shows a shutdown before that."
         yield restart_finding(server, NOTICE, "clean", "The server was shut down and started again", why, [])
     elif seen_count >= FREQUENT_RESTARTS:
