@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossamer.ops.diagnosis.logged_runs import runs_in
 from gossamer.ops.diagnosis.server_log import QUOTATION_MAX, quotation
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from support.tools.made_fields import alerts, examined, settings
@@ -111,6 +112,11 @@ def test_a_log_of_warnings_shows_a_shutdown_only_directly_before_the_start(log, 
     fields = {"process_id": 7, "uptime_in_seconds": 5} | settings({"daemonize": daemonize})
     [finding] = examined(fields, hosts={"a:1": HostFacts(whole_log=log[::-1])}, is_collected=True).incidents
     assert finding.variant == variant
+
+
+def test_a_bug_that_ends_gossamer_is_a_crash_report():
+    [ended] = runs_in(run(3, 99, READY, "Gossamer ends because of a bug:")[::-1])
+    assert ended.ending() == 'Its log says "Gossamer ends because of a bug:".'
 
 
 def test_a_running_process_with_the_same_port_and_log_has_not_crashed():

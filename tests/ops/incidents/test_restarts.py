@@ -13,7 +13,7 @@ from support.servers import ServerProcess, wait_until
 from support.tools.incidents import in_step
 from support.tools.manager import run_tool
 from support.tools.plans import DEFAULT_SAVES, ProcessOperator
-from support.tools.scenes import MB, PRODUCTS
+from support.tools.scenes import GOSSAMER, MB, PRODUCTS
 
 pytestmark = [
     pytest.mark.peers,
@@ -65,6 +65,23 @@ def test_a_server_that_has_crashed_three_times_is_not_healthy(product):
         for words in ("3 times", "crashed by signal: 11", "snapshot with 1 key"):
             assert words in findings["restarted"]["why"]
         ProcessOperator([server]).follow(plans)
+
+
+@pytest.mark.parametrize(
+    ("request_words", "quoted"),
+    [(("ASSERT", SECRET), "==> debug.c:"), (("PANIC",), "Guru Meditation"), (("OOM",), "Out Of Memory")],
+)
+def test_the_report_of_a_server_that_has_aborted_is_quoted(product, request_words, quoted):
+    if product == GOSSAMER:
+        request_words, quoted = request_words[:1], "SIGABRT"
+    settings = (*DEFAULT_SAVES, "--enable-debug-command", "yes", "--crash-memcheck-enabled", "no")
+    with ServerProcess(product, settings) as server:
+        with server.client() as client:
+            client.send("DEBUG", *request_words)
+            server.process.wait(60)
+        server.start()
+        why = doctor(address_of(server))[1]["restarted"]["why"]
+        assert quoted in why and "SIGKILL" not in why
 
 
 def test_a_first_start_and_a_clean_restart_are_no_failures(product):

@@ -77,9 +77,11 @@ class Run:
         return " and ".join(map(quotation, errors[-ERRORS_QUOTED:]))
 
     def crash_quotation(self) -> str:
-        """The first line of its crash report; empty if it has none."""
-        lines = matching(server_log.CRASH, self.lines)
-        return quotation(lines[0]) if lines else ""
+        """The first line of its crash report, and the place of a failed assertion; empty if it has no report."""
+        lines = matching(server_log.CRASH, self.lines)[:1]
+        if lines:
+            lines += matching(server_log.ASSERTION_PLACE, self.lines)[:1]
+        return " and ".join(map(quotation, lines))
 
     def ending(self) -> str:
         """A sentence that says how it has ended."""

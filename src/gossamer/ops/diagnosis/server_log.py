@@ -46,7 +46,11 @@ PORT: Final = r"(?:Running mode=\w+, port=|Port: )(\d+)"
 LOADED: Final = "DB loaded from"
 READY: Final = "Ready to accept connections|The server is now ready to accept connections"
 SHUTDOWN: Final = r"\w+ is now ready to exit"
-CRASH: Final = r"\w+ \S+ crashed by signal|Out Of Memory allocating|Guru Meditation|=== ASSERTION FAILED ==="
+CRASH: Final = (
+    r"\w+ \S+ crashed by signal|Out Of Memory allocating|Guru Meditation|=== (RECURSIVE )?ASSERTION FAILED"
+    r"|\w+ ends because of a bug"
+)
+ASSERTION_PLACE: Final = r"==> \S+:\d+ "
 CLIENT_ADDRESS: Final = re.compile(r"\baddr=([\d.:a-f\[\]]+:\d+)")
 CLASS_NAMES: Final = {"pubsub": "subscriber", "slave": "replica", "normal": "client"}
 
