@@ -2,11 +2,14 @@
 
 import pytest
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.diagnosis.logged_runs import runs_in
 from gossamer.ops.diagnosis.server_log import QUOTATION_MAX, quotation
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from support.tools.made_fields import alerts, examined, settings
-from support.tools.made_samples import START
+from support.tools.made_samples import START, down, sample
 
 SHUTDOWN = "Redis is now ready to exit, bye bye..."
 READY = "Ready to accept connections tcp"
@@ -136,3 +139,8 @@ def test_without_a_log_the_doctor_says_that_the_cause_is_unknown():
 def test_stat_counts_the_restarts_that_it_sees(restarts, severity):
     found = alerts(*({"run_id": each, "uptime_in_seconds": 1} for each in range(restarts + 1)))
     assert getattr(found.get("restarted"), "severity", None) == severity
+
+
+def test_a_handshake_that_a_server_on_another_host_ends_may_be_due_to_maxclients():
+    [finding] = examine(Collection([sample(0, down(problem="TLS: closed", cause=ErrorCause.TLS))])).incidents
+    assert "maxclients" in finding.why and "maxclients" in finding.steps[0].text

@@ -32,7 +32,6 @@ OWN_LOGINS = {
 }
 WITHOUT_TLS = {
     # At maxclients, a TLS server closes the connection instead of sending its error.
-    "a_leak_has_used_up_maxclients",
     "bursts_of_connections_exceed_maxclients",
     # These name the plain port in a setting, or have a proxy that reads the packets.
     "test_a_firewall_blocks_the_bus_of_one_node",

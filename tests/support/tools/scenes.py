@@ -1,6 +1,7 @@
 """One server with its application's clients, and the lists of cases that run on each product."""
 
 import contextlib
+import ssl
 from unittest import mock
 
 import pytest
@@ -51,7 +52,7 @@ class Scene(contextlib.ExitStack):
 
     def once(self, *requests):
         """The last reply on a new connection, or None if the server closes it."""
-        with self.server.client() as client, contextlib.suppress(ConnectionError):
+        with contextlib.suppress(ConnectionError, ssl.SSLError), self.server.client() as client:
             return client.pipeline(requests)[-1]
         return None
 

@@ -26,7 +26,7 @@ from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.reports import Report
 from gossamer.ops.common.suppress import SuppressIf
 from gossamer.ops.common.system_nodes import InspectedServer
-from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.data.server_info import ACROSS_SHARDS
 from gossamer.ops.diagnosis.acl_users import may_use_all_keys
 from gossamer.ops.diagnosis.evidence import Evidence
@@ -36,6 +36,7 @@ from gossamer.ops.doctor.twins import TwinSearch
 from gossamer.ops.sampling.client_list import NEAR_LIMIT
 from gossamer.ops.sampling.followed import FollowedSystem
 from gossamer.ops.sampling.local_host import (
+    ESTABLISHED,
     HostFacts,
     LogLine,
     Socket,
@@ -46,6 +47,7 @@ from gossamer.ops.sampling.local_host import (
     process_of,
     reached_file_limit,
     sockets_at,
+    sockets_of,
     stopped_log,
 )
 from gossamer.ops.sampling.monitor import Monitor
@@ -69,6 +71,8 @@ INSPECTION_TRIPS: Final = 6
 SLOT_ATTEMPTS: Final = 3  # to connect to a server that has reached maxclients
 SLOT_PAUSE_S: Final = 0.2
 PAUSE_TEST_S: Final = 0.5
+FULL_TEST_S: Final = 0.5
+FULL_REPLY: Final = b"-ERR max number of clients"  # Gossamer sends it as plain text
 WRONG_PASSWORD: Final = ErrorReply(b"WRONGPASS ACL LIST does not have this password")
 Result = TypeVar("Result")
 
@@ -387,6 +391,8 @@ def read_host(monitor: Monitor, collection: Collection) -> None:
     sockets = sockets_at(set(ports.values()))
     steps: dict[str, Callable[[], HostFacts]] = {}
     for node in nodes:
+        if node.cause is ErrorCause.TLS and is_full(node, sockets):
+            node.cause, node.problem = ErrorCause.FULL, "it closes new connections before the TLS handshake"
         if process := process_of(node, sockets):
             steps[node.address] = partial(facts_of, node, process)
         elif node.cause is ErrorCause.FULL:
@@ -397,6 +403,22 @@ def read_host(monitor: Monitor, collection: Collection) -> None:
     read_closed_ports(
         monitor, collection, [node for node in nodes if node.cause is ErrorCause.REFUSED], sockets
     )
+
+
+def is_full(node: NodeSample, sockets: list[Socket]) -> bool:
+    """Whether a TLS server on this host is at maxclients, which it cannot say, because it begins no handshake.
+
+    It then holds connections, and closes a new one on which nothing was sent.
+    """
+    if not sockets_of(node, sockets, ESTABLISHED):
+        return False
+    address = parse_address(node.address)
+    try:
+        with closing(runtime.connect(address.host, address.port, FULL_TEST_S)) as connection:
+            connection.settimeout(FULL_TEST_S)
+            return connection.recv(len(FULL_REPLY)) in (b"", FULL_REPLY)
+    except OSError as error:  # after a timeout, the server has accepted the connection
+        return isinstance(error, ConnectionResetError)
 
 
 def read_closed_ports(

@@ -149,16 +149,18 @@ def refused_info(node: NodeSample, _: Window) -> Finding:
 
 
 def failed_handshake(node: NodeSample, _: Window) -> Finding:
-    step = Step(
-        "Check --cacert, --cert and --sni against the server's certificate", Task("check-tls", node.address)
-    )
+    why = f"{node.problem}. The server is running; its state is unknown."
+    text = "Check --cacert, --cert and --sni against the server's certificate"
+    if node.cause is ErrorCause.TLS:  # no certificate was refused
+        why += " A server that has reached maxclients also ends the handshake."
+        text = "Check --cacert, --cert and --sni, and on the server's host whether it has reached maxclients"
     return Finding(
         CRITICAL,
         LOGIN,
         Place.of(node),
         "The TLS handshake fails",
-        f"{node.problem}. The server is running; its state is unknown.",
-        steps=[step],
+        why,
+        steps=[Step(text, Task("check-tls", node.address))],
         variant="tls",
     )
 
