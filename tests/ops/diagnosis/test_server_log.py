@@ -9,7 +9,7 @@ from gossamer.ops.doctor.collection import Collection
 from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from support.tools.made_fields import alerts, examined, settings
-from support.tools.made_samples import START, down, sample
+from support.tools.made_samples import START, down, node, sample
 
 SHUTDOWN = "Redis is now ready to exit, bye bye..."
 READY = "Ready to accept connections tcp"
@@ -144,3 +144,8 @@ def test_stat_counts_the_restarts_that_it_sees(restarts, severity):
 def test_a_handshake_that_a_server_on_another_host_ends_may_be_due_to_maxclients():
     [finding] = examine(Collection([sample(0, down(problem="TLS: closed", cause=ErrorCause.TLS))])).incidents
     assert "maxclients" in finding.why and "maxclients" in finding.steps[0].text
+
+
+def test_a_closed_port_on_another_host_may_be_due_to_bind_or_a_firewall():
+    findings = examine(Collection([sample(0, node()), sample(2, down())])).incidents
+    assert "its bind or a firewall" in findings[0].why

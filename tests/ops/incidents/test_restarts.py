@@ -23,11 +23,11 @@ pytestmark = [
 SECRET = "planted-secret"
 
 
-def doctor(address):
+def doctor(*addresses):
     """The exit status, the findings that are no risks by their kinds, and the plans."""
     with in_step(lambda: None):
         status, output, _ = run_tool(
-            ["doctor", "--json", "--ignore", "no-password", "--ignore", "no-maxmemory", address]
+            ["doctor", "--json", "--ignore", "no-password", "--ignore", "no-maxmemory", *addresses]
         )
     assert SECRET not in output
     document = json.loads(output)
@@ -122,6 +122,27 @@ def test_a_server_that_is_bound_to_another_address_is_not_started_again(product)
         }
         ProcessOperator([server], by_hand).follow(plans)
         assert doctor(address)[:2] == (0, {})
+
+
+@pytest.mark.parametrize("names_primary", [False, True])
+def test_a_primary_whose_bind_excludes_its_replica_is_not_replaced(product, names_primary):
+    both = ("127.0.0.1", "127.0.0.2")
+    settings = (*DEFAULT_SAVES, "--repl-diskless-sync-delay", "0")
+    with ServerProcess(product, settings) as primary, ServerProcess(product, settings) as replica:
+        primary.call("CONFIG", "SET", "bind", " ".join(both))
+        primary.call("SET", "key", 1)
+        replica.call("REPLICAOF", both[1], primary.port)
+        replica.wait_for_info(master_link_status="up")
+        primary.call("CONFIG", "SET", "bind", both[0])
+        primary.call("CLIENT", "KILL", "TYPE", "replica")
+        replica.wait_for_info(master_link_status="down")
+        _, findings, plans = doctor(address_of(replica), *([address_of(primary)] if names_primary else []))
+        assert f"listens at {address_of(primary)}" in findings["down"]["why"]
+        steps = [step for plan in plans for step in plan["steps"]]
+        actions = [step["action"] for step in steps if step["action"]]
+        assert "fix-bind" in [each.get("task") for each in actions]
+        assert {each["name"] for each in actions}.isdisjoint(("start", "stop"))
+        assert not any(word in step["command"] for step in steps for word in ("failover", "NO ONE"))
 
 
 def test_the_error_of_a_server_that_cannot_start_is_quoted(product, tmp_path, monkeypatch):

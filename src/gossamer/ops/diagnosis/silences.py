@@ -83,7 +83,7 @@ def closed_port(node: NodeSample, window: Window, why: str) -> Explanation:
             "or the server is not running."
         )
         return Explanation(why, [step])
-    return Explanation(why)
+    return Explanation(f"{why} If it still runs, its bind or a firewall excludes this address.")
 
 
 def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
@@ -92,7 +92,9 @@ def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
     steps = [
         Step(f"Add {host} to the server's bind", Task("fix-bind", node.address), phase=VERIFY),
         Step(
-            f"Point the clients at {listeners[0]}", Task("point-clients", node.address), is_alternative=True
+            f"Point its clients and replicas at {listeners[0]}",
+            Task("point-clients", node.address),
+            is_alternative=True,
         ),
     ]
     why = f"{node.problem}. A process listens at {elsewhere}, so the server probably runs, and its bind lacks {host}."

@@ -54,7 +54,7 @@ from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.sampling.monitor_link import MonitorLink, connect_leniently
 from gossamer.ops.sampling.patience import is_stall
 from gossamer.ops.sampling.probes import REFUSAL
-from gossamer.ops.sampling.samples import PATIENCE_S, SENTINEL, SLOW, UNKNOWN, NodeSample, Sample
+from gossamer.ops.sampling.samples import PATIENCE_S, PRIMARY, SENTINEL, SLOW, UNKNOWN, NodeSample, Sample
 from gossamer.ops.sampling.standby_view import STANDBY, store
 from gossamer.ops.sampling.standby_watch import SiteWatch, first_primary, has_copying_client, is_default_user
 from gossamer.ops.standby.acl_rules import is_own
@@ -426,15 +426,25 @@ def read_closed_ports(
 ) -> None:
     """Find out whether the servers that refuse connections listen at another address, or else read their logs."""
     evidence, known = collection.evidence, set(map(str, monitor.links))
-    # If a server has answered for an address, a listener elsewhere is more likely to be a different one.
-    answering = {node.system for sample in collection.samples for node in sample.nodes if node.fields}
     steps: dict[str, Callable[[], list[LogLine]]] = {}
     for node in nodes:
-        if node.system not in answering and (listeners := other_listeners(node, sockets, known)):
-            evidence.other_listeners[node.address], node.sign_of_life = listeners, UNKNOWN
+        if listeners := other_listeners(node, sockets, known - aliases_of(node, collection.samples[-1])):
+            evidence.other_listeners[node.address] = listeners
+            node.sign_of_life = node.sign_of_life or UNKNOWN
         elif path := configured_log(node):
             steps[node.address] = partial(stopped_log, path)
     evidence.stopped_logs = in_time(monitor, evidence, "the log", steps) if steps else {}
+
+
+def aliases_of(silent: NodeSample, sample: Sample) -> set[str]:
+    """The addresses of the primaries that answer with the replication ID which the replicas of this server have."""
+    replicas = [node for node in sample.nodes if str(node.status.primary) == silent.address]
+    ids = {node.fields.get("master_replid") for node in replicas} - {None}
+    return {
+        node.address
+        for node in sample.nodes
+        if node.role == PRIMARY and node.fields.get("master_replid") in ids
+    }
 
 
 def unless_refused(users: Mapping[str, list[str]], connect: Connect) -> Connect:
