@@ -41,7 +41,9 @@ def document(*arguments):
 
 
 def current(found):
-    return [each for each in found["findings"] if each["since"]]
+    """The findings about the present, except the notice that the server is new."""
+    present = [each for each in found["findings"] if each["since"]]
+    return [each for each in present if (each["kind"], each["severity"]) != ("restarted", "notice")]
 
 
 @pytest.mark.processes

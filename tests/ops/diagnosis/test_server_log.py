@@ -65,10 +65,12 @@ def restart(earlier, running=(), uptime_s=5):
 @pytest.mark.parametrize(
     ("earlier", "expected"),
     [
-        pytest.param([], [], id="first start"),
-        pytest.param(lines(7, 5, "WARNING Memory overcommit"), [], id="warning before the start"),
-        pytest.param(run(3, 99, "Failed listening on port 1"), [], id="failed start"),
-        pytest.param(run(3, 99, READY, port=2), [], id="another server"),
+        pytest.param([], [("notice", "unknown")], id="first start, or emptied log"),
+        pytest.param(
+            lines(7, 5, "WARNING Memory overcommit"), [("notice", "unknown")], id="warning before the start"
+        ),
+        pytest.param(run(3, 99, "Failed listening on port 1"), [("notice", "unknown")], id="failed start"),
+        pytest.param(run(3, 99, READY, port=2), [("notice", "unknown")], id="another server"),
         pytest.param(run(7, 99, READY, SHUTDOWN), [("notice", "clean")], id="shutdown in a container"),
         pytest.param(run(7, 99, READY), [("warning", "crash")], id="kill in a container"),
         pytest.param(lines(3, 9999, "Background saving started"), [("warning", "crash")], id="start cut off"),

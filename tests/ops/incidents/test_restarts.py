@@ -34,6 +34,11 @@ def doctor(*addresses):
     return status, {each["kind"]: each for each in document["findings"] if each["since"]}, document["plans"]
 
 
+def check_only_start_is_noted(address):
+    status, findings, _ = doctor(address)
+    assert (status, list(findings)) == (0, ["restarted"]) and "unknown" in findings["restarted"]["why"]
+
+
 def address_of(server):
     return f"127.0.0.1:{server.port}"
 
@@ -86,7 +91,7 @@ def test_the_report_of_a_server_that_has_aborted_is_quoted(product, request_word
 
 def test_a_first_start_and_a_clean_restart_are_no_failures(product):
     with ServerProcess(product, DEFAULT_SAVES) as server:
-        assert doctor(address_of(server))[:2] == (0, {})
+        check_only_start_is_noted(address_of(server))
         server.call("SET", "saved", 1)
         server.terminate()
         server.start()
@@ -106,7 +111,7 @@ def test_a_shared_log_blames_only_the_server_that_has_crashed(product, tmp_path)
         crashing.crash()
         with ServerProcess(product, settings) as healthy:
             crashing.start()
-            assert doctor(address_of(healthy))[:2] == (0, {})
+            check_only_start_is_noted(address_of(healthy))
             assert doctor(address_of(crashing))[1]["restarted"]["severity"] == "warning"
 
 
@@ -121,7 +126,7 @@ def test_a_server_that_is_bound_to_another_address_is_not_started_again(product)
             "point-clients": lambda: server.call("CONFIG", "SET", "bind", "127.0.0.1 127.0.0.2"),
         }
         ProcessOperator([server], by_hand).follow(plans)
-        assert doctor(address)[:2] == (0, {})
+        check_only_start_is_noted(address)
 
 
 @pytest.mark.parametrize("names_primary", [False, True])

@@ -43,7 +43,6 @@ CLOSINGS: Final = {
 START: Final = r"oO0OoO0OoO0Oo \w+ is starting"
 START_ADVICE: Final = r"oO0|WARNING|Warning: no config|\w+ version=|Configuration loaded|Server initialized"
 PORT: Final = r"(?:Running mode=\w+, port=|Port: )(\d+)"
-LOADED: Final = "DB loaded from"
 READY: Final = "Ready to accept connections|The server is now ready to accept connections"
 SHUTDOWN: Final = r"\w+ is now ready to exit"
 CRASH: Final = (

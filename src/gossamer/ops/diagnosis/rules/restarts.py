@@ -7,7 +7,6 @@ from itertools import pairwise
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.diagnosis import server_log
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.logged_runs import Run, follows_directly, runs_in, runs_of_server
@@ -53,7 +52,7 @@ class SeenRestarts:
 
 @server_rule(rank=860)
 def recent_start(server: Server) -> Iterator[Finding]:
-    """A first start is not reported if the log shows it. `stat` reports only the restarts that it sees."""
+    """No log shows that a start is the first, because it may have been emptied. `stat` reports only what it sees."""
     restarts = server.window.memory(SeenRestarts)
     seen_count = restarts.count(server.node)
     restarts.forget_departed(server.window.latest)
@@ -73,13 +72,8 @@ def recent_start(server: Server) -> Iterator[Finding]:
         yield restart_finding(server, NOTICE, "clean", "The server was shut down and started again", why, [])
     elif seen_count >= FREQUENT_RESTARTS:
         yield frequent_restarts(server, seen_count)
-    elif seen_count or (server.window.evidence.is_collected and not is_first_start(runs)):
+    elif seen_count or server.window.evidence.is_collected:
         yield unexplained_start(server, was_seen=seen_count > 0)
-
-
-def is_first_start(runs: Sequence[Run]) -> bool:
-    """Whether the log begins with this start, at which the server has found no data."""
-    return len(runs) == 1 and runs[0].has_line(server_log.READY) and not runs[0].has_line(server_log.LOADED)
 
 
 def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
@@ -110,7 +104,7 @@ def frequent_restarts(server: Server, count: int) -> Finding:
 
 def unexplained_start(server: Server, was_seen: bool) -> Finding:
     """No log shows what preceded the start."""
-    why = f"{start_sentence(server)} Whether a shutdown or a crash preceded that is unknown."
+    why = f"{start_sentence(server)} Whether that was its first start, or followed a shutdown or a crash, is unknown."
     step = Step(
         f"Read why in {log_name(server)} or the kernel's",
         Task("read-log", server.node.address),
