@@ -259,3 +259,11 @@ def test_a_request_with_every_option_parses():
     line = with_every_option().line(cli_command("b:2", "CONFIG", "SET", "dir", "-a b"))
     arguments = shell.split(shell_words(line)[1:])
     assert (arguments.rest, arguments.user) == (["CONFIG", "SET", "dir", "-a b"], "ada")
+
+
+@pytest.mark.parametrize("words", [["--memkeys"], ["--bigkeys"], ["-n", 0, "--memkeys"], ["-n", 2, "DBSIZE"]])
+@pytest.mark.parametrize(("rules", "lacks_rights"), [("+info +acl|list", True), ("+@read", False)])
+def test_a_search_for_large_keys_gets_only_a_login_that_may_read_them(words, rules, lacks_rights):
+    rights = ListedRights({"a:1": [f"user ada on ~* -@all {rules}"]})
+    printer = CommandPrinter([parse_target("a:1", Access(user="ada", password="pw"))], rights.may_run)
+    assert ("--user" not in printer.line(cli_command("a:1", *words))) == lacks_rights

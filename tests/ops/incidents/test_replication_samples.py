@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.reports import Report
 from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.plan import plans_of
@@ -172,3 +173,21 @@ def test_no_risk_sends_a_password_to_a_primary_that_may_be_foreign(seeds, fields
     assert not examination.incidents and {"no-password", "no-maxmemory"} <= set(remedies)
     assert ("config set" not in str(remedies)) == is_questioned
     assert ("If a:1 is not your server" in remedies["no-password"]) == is_questioned
+
+
+def test_the_remedies_take_account_of_an_excluded_replica():
+    online = "ip=b,port=1,state=online,offset=0,lag=0"
+    samples = [
+        sample(
+            second,
+            node(connected_slaves=1, slave0=online),
+            down("b:1", REPLICA, cause=ErrorCause.NOT_ALLOWED),
+        )
+        for second in (0, 2)
+    ]
+    settings = {"a:1": Report({"save": "", "appendonly": "no", "bind": "127.0.0.1"})}
+    findings = examine(Collection(samples, Evidence(passwordless=["a:1"], settings=settings))).findings
+    remedies = {each.kind: each.remedy() for each in findings}
+    assert "cli -h a -p 1 CONFIG SET appendonly yes" in remedies["persistence-off"]
+    assert "first add b:1 to allowed-peers" in remedies["no-password"]
+    assert "Leave it out" not in remedies["unreachable"]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import takewhile
 from typing import Final
 
 UNESCAPED_BYTES: Final = frozenset(range(32, 127)) - frozenset(b"`'\\")
@@ -33,10 +32,15 @@ SUBCOMMAND_RIGHTS: Final = {
         ("standby run", "standby switchover", "standby promote", "standby rejoin"), ("acl|setuser",)
     ),
 }
+# The same for the modes of `cli` that are recommended in place of a request.
+MODE_RIGHTS: Final = {
+    "--bigkeys": tuple("dbsize scan type strlen llen hlen xlen scard zcard".split()),
+    "--memkeys": ("dbsize", "scan", "type", "memory|usage"),
+}
 READING_RIGHTS: Final = frozenset(
     "info ping role dbsize scan hgetall psync|? acl|list acl|log client|list cluster|info cluster|nodes config|get "
     "latency|latest memory|usage slowlog|get sentinel|master sentinel|masters sentinel|ckquorum".split()
-)
+).union(*MODE_RIGHTS.values())
 CONTAINER_COMMANDS: Final = frozenset(
     "acl client cluster command config function latency memory object script sentinel slowlog".split()
 )
@@ -86,8 +90,15 @@ class Command:
         """The flags among its arguments. Those of `cli` precede the request, which may contain any text."""
         words = list(map(str, self.arguments))
         if self.subcommand == "cli":
-            return list(takewhile(lambda word: word.startswith("-"), words))
+            words = words[: self.request_start()]
         return [word for word in words if word.startswith("-")]
+
+    def request_start(self) -> int:
+        """For `cli`: the index of the first argument that is neither a flag nor the database after -n."""
+        words, index = list(map(str, self.arguments)), 0
+        while index < len(words) and words[index].startswith("-"):
+            index += 2 if words[index] == "-n" else 1
+        return index
 
     def rights(self) -> tuple[str, ...]:
         """The server commands that its login must be allowed to run, in ACL syntax."""
@@ -95,7 +106,9 @@ class Command:
             return SUBCOMMAND_RIGHTS["backup"]
         if self.subcommand != "cli":
             return SUBCOMMAND_RIGHTS.get(self.subcommand, ())
-        request = [str(word).lower() for word in self.arguments[len(self.own_options()) :]]
+        if modes := [word for word in self.own_options() if word in MODE_RIGHTS]:
+            return MODE_RIGHTS[modes[0]]
+        request = [str(word).lower() for word in self.arguments[self.request_start() :]]
         if not request:
             return ()
         return ("|".join(request[:2]) if request[0] in CONTAINER_COMMANDS else request[0],)

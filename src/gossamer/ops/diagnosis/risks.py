@@ -10,15 +10,17 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from gossamer.ops.common.commands import file_command
+from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.config_commands import ALLOW_UNSAVED, config_set_command
 from gossamer.ops.diagnosis.finding import Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import SystemCheck, SystemRule, system_rule
+from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import KEEP, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.diagnosis.window import Window
-from gossamer.ops.sampling.samples import NodeSample
+from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 
 USE_DOCTOR_USER: Final = Step("Use the user that this command prints", file_command("acl doctor"))
 KEEP_UNSAVED: Final = Step(
@@ -58,6 +60,12 @@ def entry_server(window: Window, system: str) -> NodeSample:
     return next((node for node in nodes if node.fields), nodes[0])
 
 
+def excluded_servers(window: Window, system: str) -> list[str]:
+    """The servers that `allowed-peers` leaves out. `gossamer config set` changes nothing unless it reaches them."""
+    nodes = (node for node in window.latest.nodes if node.system == system and node.role != SENTINEL)
+    return [node.address for node in nodes if node.cause == ErrorCause.NOT_ALLOWED]
+
+
 def setting_steps(
     window: Window,
     system: str,
@@ -69,12 +77,25 @@ def setting_steps(
 ) -> list[Step]:
     """The steps that change settings on all servers of a system. `words` are names and values in turn."""
     command = config_set_command(window.latest, entry_server(window, system), *words)
+    if excluded := excluded_servers(window, system):
+        text += f" (first add {' and '.join(excluded)} to allowed-peers: the command needs all servers)"
     steps = [Step(text, command, is_alternative=is_alternative, condition=condition)]
     if alternative:
         steps.append(alternative)
     if ALLOW_UNSAVED in command.arguments:
         steps.append(KEEP_UNSAVED)
     return steps
+
+
+def server_setting_steps(
+    server: Server, text: str, name: str, value: str, alternative: Step | None = None
+) -> list[Step]:
+    """The steps for a setting that also helps on one server: on all, unless `allowed-peers` leaves some out."""
+    window, system = server.window, server.node.system
+    if not excluded_servers(window, system):
+        return setting_steps(window, system, text, name, value, alternative=alternative)
+    change, *rest = server.config_set(name, value, text)
+    return [change, alternative, *rest] if alternative else [change, *rest]
 
 
 def ignore_step(kind: Kind, condition: Condition) -> Step:

@@ -10,7 +10,7 @@ from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import Secret, cli_command
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.link_limits import OVERFLOWS
-from gossamer.ops.diagnosis.actions import Resynchronize, RunDoctor, Task
+from gossamer.ops.diagnosis.actions import Condition, Resynchronize, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import await_sync_step, relink_steps
@@ -76,13 +76,19 @@ def unreachable(node: NodeSample, sample: Sample) -> Finding | None:
         Place.of(node),
         "This replica cannot be reached from here",
         f"{node.problem}. {primary.address} reports it online; the rest of its state is unknown.",
-        steps=[
-            Step("Run the tools where they can reach it", Task("move-tools", node.address)),
-            Step(
-                "Leave it out with --allowed-peers", Task("exclude-server", node.address), is_alternative=True
-            ),
-        ],
+        steps=reach_steps(node),
     )
+
+
+def reach_steps(node: NodeSample) -> list[Step]:
+    address = node.address
+    if node.cause == ErrorCause.NOT_ALLOWED:
+        wanted = Condition("wants-check", "If you want it checked", (address,))
+        return [Step("Add it to allowed-peers", Task("allow-server", address), condition=wanted)]
+    return [
+        Step("Run the tools where they can reach it", Task("move-tools", address)),
+        Step("Leave it out with --allowed-peers", Task("exclude-server", address), is_alternative=True),
+    ]
 
 
 @system_rule(rank=760)

@@ -12,7 +12,13 @@ from gossamer.ops.common.targets import parse_address
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
-from gossamer.ops.diagnosis.risks import USE_DOCTOR_USER, ignore_step, reported_settings, setting_steps
+from gossamer.ops.diagnosis.risks import (
+    USE_DOCTOR_USER,
+    ignore_step,
+    reported_settings,
+    server_setting_steps,
+    setting_steps,
+)
 from gossamer.ops.diagnosis.rule import sample_rule, server_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
@@ -67,9 +73,7 @@ def memory_limit(server: Server) -> Iterator[Finding]:
         NO_MAXMEMORY,
         "Memory has no limit",
         "When the host runs out of memory, the server is killed or stalls in swap.",
-        setting_steps(
-            server.window, server.node.system, f"Set a limit, with room left for {needs}", "maxmemory", "SIZE"
-        ),
+        server_setting_steps(server, f"Set a limit, with room left for {needs}", "maxmemory", "SIZE"),
     )
 
 
@@ -105,9 +109,7 @@ def persistence_off(server: Server) -> Iterator[Finding]:
         severity, text = WARNING, "Persistence is off"
         why = "A restart loses all keys that no other server has."
         alternative = ignore_step(PERSISTENCE_OFF, Condition("cache", "If it is a cache"))
-    steps = setting_steps(
-        server.window, node.system, "Turn the AOF on", "appendonly", "yes", alternative=alternative
-    )
+    steps = server_setting_steps(server, "Turn the AOF on", "appendonly", "yes", alternative)
     yield server.finding(severity, PERSISTENCE_OFF, text, why, steps)
 
 
