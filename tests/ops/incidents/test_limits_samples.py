@@ -125,9 +125,20 @@ COUNTERS = ("keyspace_hits", "keyspace_misses", "evicted_keys", "expired_keys", 
         (QUEUE | calls("lpush", 50) | calls("brpop", 50), {}),
         (QUEUE | calls("lpush", 50) | calls("brpop", 10), {"queue": "notice"}),
         (QUEUE | calls("lpush", 50) | calls("brpop", 2) | {"blocked_clients": 1}, {"queue": "warning"}),
-        (surveyed(keys=[Key(0, "jobs:log", "list", MB, False, 5000)]) | calls("rpush", 50), {}),
+        (
+            surveyed(keys=[Key(0, "jobs:log", "list", MB, False, 5000)]) | calls("rpush", 50),
+            {"queue": "notice"},
+        ),
         (QUEUE | calls("lpush", 50) | calls("ltrim", 50), {}),
-        (surveyed(keys=[Key(0, "rows", "list", MB, False, 5000)]) | calls("rpush", 50), {}),
+        (surveyed(keys=[Key(0, "rows", "list", MB, False, 5000)]), {}),
+        (surveyed(keys=[Key(0, "rows", "list", MB, True, 5000)]) | calls("rpush", 50), {}),
+        (
+            surveyed(keys=[Key(0, "rows", "list", MB, False, 5000)])
+            | calls("rpush", 50)
+            | calls("lrange", 1),
+            {},
+        ),
+        (surveyed(keys=[Key(0, "rows", "list", MB, False, 5000)]) | calls("rpush", 50), {"queue": "notice"}),
         (
             surveyed(groups=[Group(0, "s", "g", 5, 200, "c", 1, 1)])
             | calls("xreadgroup", 9)

@@ -156,3 +156,11 @@ def test_the_names_of_retired_kinds_may_be_ignored():
     with Scene(REDIS) as scene, in_step(lambda: None):
         errors = run_tool(["doctor", *scene.arguments, "--ignore", ",".join([*RETIRED_KINDS, "typo"])])[2]
     assert errors.count("has no effect") == 1 and "--ignore typo" in errors
+
+
+@pytest.mark.peers
+def test_a_list_that_was_never_popped_is_noticed_whatever_its_name():
+    with Scene(REDIS) as scene:
+        push(scene, "emails", 2000)
+        [finding], _ = report(scene, lambda: push(scene, "emails", 5))
+        assert finding["severity"] == "notice" and "list emails" in finding["why"]

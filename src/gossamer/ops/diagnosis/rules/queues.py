@@ -8,7 +8,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.key_encoding import key_text
-from gossamer.ops.diagnosis.actions import Task
+from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server
@@ -82,11 +82,24 @@ def is_backlogged(server: Server, key: Key) -> bool:
     return is_growing(server, key) or (bool(QUEUE_NAME.search(key.name)) and not is_consuming(server))
 
 
+def is_only_growing(server: Server, key: Key) -> bool:
+    """Whether a key is a long list that grows, and that nothing reads or limits, whatever its name."""
+    if key.type != "list" or key.has_ttl or key.length < LONG or not is_growing(server, key):
+        return False
+    return not (is_consuming(server) or server.successes(*BULK_TAKES) or are_trimmed_or_read(server))
+
+
+def are_trimmed_or_read(server: Server) -> bool:
+    return server.total("ltrim", "lrange") >= server.total(*PUSHES) * TRIMMED_SHARE
+
+
 @server_rule(rank=180)
 def queues(server: Server) -> Iterator[Finding]:
     survey = survey_of(server.node)
     if backlogged := [key for key in survey.keys if is_backlogged(server, key)]:
         yield named_queue_finding(server, backlogged[0])
+    elif unread := [key for key in survey.keys if is_only_growing(server, key)]:
+        yield unread_list_finding(server, unread[0])
     elif ("list" in survey.unfinished or KEY_SURVEY.refusal(server.node)) and has_unnamed_backlog(server):
         yield unnamed_queue_finding(server)
 
@@ -110,13 +123,35 @@ def named_queue_finding(server: Server, key: Key) -> Finding:
     )
 
 
+def unread_list_finding(server: Server, key: Key) -> Finding:
+    """Only a notice, because the list may be a record that is meant to grow."""
+    name = survey_name(key.name, key.database)
+    return server.finding(
+        NOTICE,
+        QUEUE,
+        "A list grows, and no client reads or trims it",
+        f"The list {name} has {number_of(key.length, 'item')} ({size_text(key.size)}) and no TTL. "
+        f"{list_traffic(server)}",
+        [
+            consumer_step(name),
+            Step(
+                "Limit its length with LTRIM",
+                Task("trim-list"),
+                is_alternative=True,
+                condition=Condition("no-queue", "If it is not a queue"),
+            ),
+        ],
+        who=producers(server),
+        variant="unread",
+    )
+
+
 def has_unnamed_backlog(server: Server) -> bool:
     """Whether the counters show a stalled queue, and nothing shows a harmless reason for pushes without pops."""
     if not is_filling(server) or server.successes(*POPS, *BULK_TAKES) or server.number("blocked_clients"):
         return False
     are_expiring = server.successes(*EXPIRES) * 2 >= server.successes(*PUSHES)
-    are_trimmed_or_read = server.total("ltrim", "lrange") >= server.total(*PUSHES) * TRIMMED_SHARE
-    if are_expiring or are_trimmed_or_read:
+    if are_expiring or are_trimmed_or_read(server):
         return False
     if any(key.type == "list" and key.idle_s <= USED_S for key in survey_of(server.node).keys):
         return False
