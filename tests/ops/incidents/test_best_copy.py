@@ -370,7 +370,7 @@ def test_the_files_of_a_primary_are_compared_only_if_it_may_have_outlived_the_li
     )
     nodes = down(), orphan(master_link_down_since_seconds=unlinked_s)
     steps = str(steps_of(*nodes, node("s:1", SENTINEL, 0, probe_sentinel_view=view), kind="sentinel"))
-    assert "gossamer failover" in steps and ("files are newer" in steps) == asks
+    assert "gossamer failover" in steps and ("was modified after" in steps) == asks
 
 
 def test_the_foreign_keys_of_a_new_replica_are_restored_only_if_the_operator_misses_keys():

@@ -40,7 +40,7 @@ def with_recovery(
     by_system: dict[str, list[Finding]] = {}
     for finding in dict.fromkeys(findings):  # two targets can lead to one server
         by_system.setdefault(finding.place.system, []).append(finding)
-    completed = []
+    completed: list[Finding] = []
     for system, own in by_system.items():
         recoveries = list(recoveries_of(Situation(system, sample, own, unlinked_at)))
         precautions = tuple(
