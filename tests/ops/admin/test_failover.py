@@ -275,9 +275,8 @@ def test_a_minority_replaces_a_silent_primary_only_with_allow_loss(kind):
         run = world.run(command)
         assert run.status == 1 and "may still run" in run.text and replica.info()["role"] == "slave"
         plan = world.run(f"doctor {target} --json").json()["plans"][0]["steps"]
-        texts = [step["command"] or step["text"] for step in plan]
-        index = next(index for index, text in enumerate(texts) if text.endswith("--allow-loss"))
-        assert texts[index - 2].startswith(f"Stop {primary}") and "its files" in texts[index - 1]
+        index = next(index for index, step in enumerate(plan) if "--allow-loss" in step["command"])
+        assert plan[index - 1]["action"] == {"name": "stop", "servers": [str(primary)]}, plan
         world.succeed(f"{command} --allow-loss")
         assert replica.info()["role"] == "master" and replica.value("DBSIZE") == 1
 

@@ -34,6 +34,8 @@ from gossamer.ops.common.targets import Access, Address
 
 ROUNDS = 400
 
+CONNECTION = cast(Connection, SimpleNamespace(access=Access()))  # only for the commands in messages
+
 
 class ToyNode:
     """A node as the agent sees it: which nodes it knows, and at which addresses."""
@@ -86,8 +88,7 @@ class ToyCluster:
             known = [self.seen(node, name, address) for name, address in node.known.items()]
             me = next(each for each in known if each.node_id == node.name)
             me.hostname = node.hostname
-            connection = cast(Connection, SimpleNamespace(access=Access()))
-            found.append(Member(node.address, connection, me, known, named_machine=node.machine))
+            found.append(Member(node.address, CONNECTION, me, known, named_machine=node.machine))
         self.rng.shuffle(found)
         return found
 
@@ -299,7 +300,7 @@ def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> St
 
     known = [node(number, f"id{number}") for number in range(9)] + [node(n, f"new{n}") for n in lost]
     absent = {f"id{number}": 20.0 for number in [*lost, *away]}
-    members = [Member(n.address, cast(Connection, None), n, known) for n in known if n.node_id not in absent]
+    members = [Member(n.address, CONNECTION, n, known) for n in known if n.node_id not in absent]
     statuses = {member.node_id: holding(0) for member in members}
     return State(members, {m.address: m.node_id for m in members}, absent_s=absent, statuses=statuses)
 

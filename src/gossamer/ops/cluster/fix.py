@@ -36,8 +36,10 @@ from gossamer.ops.cluster.view import (
     shard_ids,
     slots_of,
 )
+from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -554,7 +556,7 @@ class Fixer:
         if choice.objection and not self.session.options.yes:  # the question that follows names it
             self.session.print_line(f"*** {best} {choice.objection}.")
             return best
-        command = best.recommend("cli", "CLUSTER", "FAILOVER", "TAKEOVER")
+        command = recommended(best.connection.access, cli_command(best, "CLUSTER", "FAILOVER", "TAKEOVER"))
         advice = (
             f"Promote it with {command}, or stop it to give its data up. Then run the same command again."
         )

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import errno
+from _socket import gaierror  # `socket` itself is slow to import
 
 from gossamer.ops.common.errors import ErrorCause
-from gossamer.system.connecting import socket_module
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def socket_cause(error: Exception) -> ErrorCause | None:
     """The cause of an error from resolving a name, connecting, sending or receiving."""
     if isinstance(error, TimeoutError):
         return ErrorCause.TIMED_OUT
-    if isinstance(error, socket_module().gaierror):
+    if isinstance(error, gaierror):
         return ErrorCause.UNKNOWN_HOST
     if isinstance(error, ConnectionRefusedError):
         return ErrorCause.REFUSED
