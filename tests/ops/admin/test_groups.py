@@ -28,7 +28,15 @@ from support.web.browse import Browse, cell
 
 ELECTION_TIMEOUT_MS = 3000
 STEADY = ["--repl-diskless-sync-delay", "0", *NO_SLOW_LOG]
-OF_THIS_HOST = {"same-host", "no-maxmemory", "no-password", "slow-fork", "no-room-to-fork", "short-backlog"}
+OF_THIS_HOST = {
+    "restarted",
+    "same-host",
+    "no-maxmemory",
+    "no-password",
+    "slow-fork",
+    "no-room-to-fork",
+    "short-backlog",
+}
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,5 @@
 """The users that `gossamer acl` of an earlier release printed do their jobs, and cause no alert."""
 
-import json
 from pathlib import Path
 
 import pytest
@@ -21,8 +20,7 @@ def create_users(servers):
 
 
 def findings(world, system):
-    text = world.run(f"doctor {system} --json").text
-    document, _ = json.JSONDecoder().raw_decode(text, text.index("{"))
+    document = world.run(f"doctor {system} --json").json()
     return {each["kind"] for each in document["findings"]}
 
 

@@ -14,6 +14,7 @@ SECURITY = ("password", "tls")
 # These cases are about logins, so they set their own passwords, or need a server without one.
 OWN_LOGINS = {
     "a_client_has_no_password",
+    "a_restart_has_lost_a_user",
     "libraries_log_in_after_noauth",
     "the_server_has_lost_its_password",
     "test_a_hijacked_server_replicates_a_stranger_that_answers",
