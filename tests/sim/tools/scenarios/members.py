@@ -429,7 +429,7 @@ class SetTimeout(Call):
     line = "cluster-node-timeout 2100"
 
     def command(self):
-        return f"cluster set-timeout {self.a0} 2100"
+        return f"cluster set-timeout {shlex.join(self.login())} {self.a0} 2100"
 
 
 class Departure:
