@@ -148,6 +148,12 @@ class DoctorsOperator(Operator):
                 model.start()
         return are_missing
 
+    def holds_all_nodes_met(self):
+        """Not on a node that has yet to join the members, which have the slots."""
+        members = self.system.tables()
+        seed = self.server_at(shell_words(self.step["command"])[2])
+        return seed in members or not any(row.ranges for rows in members.values() for row in rows)
+
     def holds_no_switch(self, *_):
         return not self.scenario.is_switching
 
