@@ -36,8 +36,10 @@ def slot_count(node: NodeSample) -> int:
 def explain_imbalance(server: Server, least: int) -> tuple[str, Step] | None:
     """Explain why a primary has several times the keys of every other. None if it has not, or has under `least`."""
     keys = server.node.info.known_key_count() or 0
+    if not server.node.slots or keys < least:
+        return None
     others = [each for each in server.peers if each.slots]
-    if not server.node.slots or not others or keys < least:
+    if not others:
         return None
     most = max(each.info.known_key_count() or 0 for each in others)
     if keys <= most * UNEVEN_TIMES:
