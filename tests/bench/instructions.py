@@ -1,151 +1,145 @@
-"""Counts a server's instructions per request with Valgrind, for two installs side by side.
+"""Fails if requests need more instructions or system calls than in the last release; about ten minutes.
 
-    PYTHONPATH=tests python -m bench.instructions OLD_DIRECTORY NEW_DIRECTORY
+    make campaign NAME=bench-instructions
+    make campaign NAME=bench-instructions ARGS="HEAD~1 --rows hset,sessions"
 
-Each directory comes from `pip install --no-deps --target`. Unlike a time, the count does not depend on the machine's
-load. Timers run by the clock, so `hz` is 1, and the smallest of several counts is taken.
+Unlike a time, a count does not depend on the machine's load, so a change of 1% is visible. It says nothing of cache
+misses, of the kernel's work, or of work that a timer starts; `make bench` measures those.
 """
 
-import contextlib
-import os
-import re
+from __future__ import annotations
+
+import argparse
+import shutil
 import subprocess
 import sys
 import tempfile
-import threading
+from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
+from statistics import geometric_mean
 
-from support.servers import free_port, wait_until
-from support.wire import WireClient, connect, encode
+from bench.callgrind import Counts, preloaded_library
+from bench.instruction_rows import Row, all_rows
+from bench.instruction_runs import count_rows
+from support.released_sources import RELEASED_COMMITS
+from support.servers import PACKAGE_ROOT
 
-BATCH = 100
-ROUNDS = 10
-REPEATS = 3
-
-
-def pipelined(*request):
-    def load(client, _):
-        client.pipeline([request] * BATCH)
-
-    return load
-
-
-def single(client, _):
-    for _ in range(BATCH):
-        client.call("GET", "key")
+ROOT = Path(__file__).resolve().parents[2]
+ROW_LIMIT = 1.05
+MEAN_LIMIT = 1.01
+FIGURES = ("instructions", "system_calls")
+FUNCTIONS_SHOWN = 5
 
 
-def blocking(request, write):
-    """The request blocks and is served, a batch at a time. Each pair counts as one request."""
+@dataclass(frozen=True)
+class Comparison:
+    row: Row
+    old: Counts
+    new: Counts
 
-    def load(client, waiters):
-        for waiter in waiters:
-            waiter.send_raw(encode(["PING"]) + encode(request))
-            waiter.read()
-        client.pipeline([write] * BATCH)
-        for waiter in waiters:
-            assert not waiter.read().is_null
+    def ratio(self, figure: str) -> float:
+        return getattr(self.new, figure) / getattr(self.old, figure)
 
-    return load
+    def is_slower(self) -> bool:
+        return any(self.ratio(figure) >= ROW_LIMIT for figure in FIGURES)
 
+    def line(self) -> str:
+        count = self.row.request_count
+        instructions = f"{self.old.instructions / count:9.0f} {self.new.instructions / count:9.0f}"
+        calls = f"{self.old.system_calls / count:6.2f} {self.new.system_calls / count:6.2f}"
+        changes = [f"{self.ratio(figure) - 1:+7.1%}" for figure in FIGURES]
+        return f"{instructions} {changes[0]} {calls} {changes[1]}  {self.row.name}"
 
-def single_write(client, _):
-    for _ in range(BATCH):
-        client.call("SET", "key", "value")
-
-
-def attach_replica(port):
-    """One that reads everything at once, and sends nothing that would be counted."""
-    link = connect("127.0.0.1", port, 600)
-    link.settimeout(None)
-    link.sendall(encode(["SYNC"]))
-
-    def read():
-        with link, contextlib.suppress(ConnectionError):
-            while link.recv(1 << 20):
-                pass
-
-    threading.Thread(target=read, daemon=True).start()
+    def growth_by_function(self) -> list[str]:
+        grown = (self.new.by_function - self.old.by_function).most_common(FUNCTIONS_SHOWN)
+        return [f"{count / self.row.request_count:+19.0f} in {function}" for function, count in grown]
 
 
-FIRST_WITH_REPLICA = "GET with a replica"
-LOADS = {
-    "GET": single,
-    "GET, pipelined": pipelined("GET", "key"),
-    "SET, pipelined": pipelined("SET", "key", "value"),
-    "BLPOP and RPUSH": blocking(("BLPOP", "list", 0), ("RPUSH", "list", "job")),
-    "the same with a timeout": blocking(("BLPOP", "list", 1000), ("RPUSH", "list", "job")),
-    "XREADGROUP and XADD": blocking(
-        ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "NOACK", "STREAMS", "stream", ">"),
-        ("XADD", "stream", "MAXLEN", 10, "*", "f", "v"),
-    ),
-    FIRST_WITH_REPLICA: single,
-    "SET with a replica": single_write,
-    "the same, pipelined": pipelined("SET", "key", "value"),
-}
+def git(*words: str) -> bytes:
+    result = subprocess.run(["git", *words], cwd=ROOT, capture_output=True, check=False)
+    if result.returncode:
+        sys.exit(f"git {' '.join(words)}: {result.stderr.decode(errors='replace').strip()}")
+    return result.stdout
 
 
-def count_all(install):
-    port = free_port()
-    with tempfile.TemporaryDirectory() as directory:
-        valgrind = [
-            "valgrind",
-            "-q",
-            "--tool=callgrind",
-            "--trace-children=yes",
-            f"--callgrind-out-file={directory}/out",
-        ]
-        serve = [
-            "-m",
-            "gossamer",
-            "serve",
-            "--port",
-            str(port),
-            "--dir",
-            directory,
-            "--save",
-            "",
-            "--hz",
-            "1",
-        ]
-        options = ["--slowlog-log-slower-than", "100000000", "--logfile", "log"]
-        options += ["--bgsave-default-method", "forkless"]  # Valgrind fails in a forked child
-        environment = os.environ | {"PYTHONPATH": install, "PYTHONHASHSEED": "0"}
-        server = subprocess.Popen([*valgrind, sys.executable, *serve, *options], env=environment)
-        try:
-            log = Path(directory, "log")
-            wait_until(lambda: log.exists() and "Ready to accept" in log.read_text(), 900, "the server")
-            client, *waiters = [WireClient(port, timeout_s=600) for _ in range(BATCH + 1)]
-            client.call("SET", "key", "value")
-            client.call("XGROUP", "CREATE", "stream", "g", "$", "MKSTREAM")
-            counts = {}
-            for name, load in LOADS.items():
-                if name == FIRST_WITH_REPLICA:
-                    attach_replica(port)
-                    wait_until(lambda: "state=online" in client.info().get("slave0", ""), 600, "the replica")
-                load(client, waiters)
-                count_since_last(server.pid, directory)
-                samples = []
-                for _ in range(REPEATS):
-                    for _ in range(ROUNDS):
-                        load(client, waiters)
-                    samples.append(count_since_last(server.pid, directory))
-                counts[name] = min(samples) / (ROUNDS * BATCH)
-            return counts
-        finally:
-            server.kill()
-            server.wait()
+def install_of(name: str) -> Path:
+    """The directory with the package of a release or a commit, which is built once; or the directory `name`."""
+    if Path(name, "gossamer").is_dir():
+        return Path(name).resolve()
+    commit = git("rev-parse", "--verify", f"{RELEASED_COMMITS.get(name, name)}^{{commit}}").decode()[:8]
+    install = ROOT / "build" / "releases" / commit
+    if not install.exists():
+        print(f"building {name} into {install}", flush=True)
+        install.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=install.parent) as sources:
+            subprocess.run(["tar", "-x", "-C", sources], input=git("archive", commit), check=True)
+            pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
+            subprocess.run([*pip, "--target", f"{sources}/installed", sources], check=True)
+            Path(sources, "installed").rename(install)
+    return install
 
 
-def count_since_last(pid, directory):
-    subprocess.run(["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True)
-    (dump,) = Path(directory).glob("out.*")
-    count = int(re.search(rb"(?m)^(?:summary|totals): (\d+)", dump.read_bytes())[1])
-    dump.unlink()
-    return count
+def compare(old_install: Path, new_install: Path, rows: Sequence[Row]) -> tuple[list[Comparison], list[str]]:
+    """The rows that both have run, and the errors of the new install."""
+    with ProcessPoolExecutor(2) as pool:
+        old, new = pool.map(count_rows, (old_install, new_install), (rows, rows))
+    comparisons, errors = [], []
+    for row in rows:
+        old_counts, new_counts = old[row.name], new[row.name]
+        if isinstance(new_counts, str):
+            errors.append(f"{row.name}: {new_counts}")
+        elif isinstance(old_counts, str):
+            print(f"Not compared: {row.name}. The older server replied {old_counts}")
+        else:
+            comparisons.append(Comparison(row, old_counts, new_counts))
+    return comparisons, errors
+
+
+def report(comparisons: Sequence[Comparison]) -> list[str]:
+    """Print all rows, the worst last. Returns the limits that are exceeded."""
+    print(f"{'instructions':>27} {'system calls':>21}  per request: before, now, and the change")
+    exceeded = []
+    for comparison in sorted(comparisons, key=lambda each: max(map(each.ratio, FIGURES))):
+        print(comparison.line())
+        if comparison.is_slower():
+            print("\n".join(comparison.growth_by_function()))
+            exceeded.append(f"{comparison.row.name}: {ROW_LIMIT - 1:.0%} or more")
+    for figure in FIGURES:
+        mean = geometric_mean(comparison.ratio(figure) for comparison in comparisons)
+        line = f"{figure.replace('_', ' ')}, geometric mean of {len(comparisons)} rows: {mean - 1:+.2%}"
+        print(line)
+        if mean >= MEAN_LIMIT:
+            exceeded.append(line)
+    return exceeded
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    what = "a release, a commit, or a directory from `pip install --no-deps --target`"
+    parser.add_argument("old", nargs="?", default=next(iter(RELEASED_COMMITS)), help=f"{what} (%(default)s)")
+    parser.add_argument("new", nargs="?", default=str(PACKAGE_ROOT), help="the same (the installed checkout)")
+    parser.add_argument("--rows", default="", help="only rows whose name has one of these words, with commas")
+    chosen = parser.parse_args()
+    words = chosen.rows.lower().split(",")
+    rows = [row for row in all_rows() if any(word in row.name.lower() for word in words)]
+    if not rows:
+        sys.exit(f"no row has one of the words {chosen.rows}")
+    if not shutil.which("valgrind"):
+        sys.exit("Valgrind is not installed (on Debian: apt-get install valgrind)")
+    preloaded_library()
+    installs = install_of(chosen.old), install_of(chosen.new)
+    for install in installs:
+        if not any(install.glob("gossamer__mypyc.*")):
+            sys.exit(f"{install} has no compiled Gossamer")
+    comparisons, failures = compare(*installs, rows)
+    failures += report(comparisons) if comparisons else ["no row was compared"]
+    if failures:
+        sys.exit("\n".join(f"FAILED {failure}" for failure in failures))
 
 
 if __name__ == "__main__":
-    old, new = (count_all(install) for install in sys.argv[1:3])
-    for name in LOADS:
-        print(f"{name:24} {old[name]:9.0f} {new[name]:9.0f} {new[name] / old[name] - 1:+7.1%}")
+    main()

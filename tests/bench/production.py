@@ -31,11 +31,11 @@ class Row:
         """The CPU time per request in each run: of the better peer, and of Gossamer."""
         by_server = {name: [run.cpu_us for run in runs] for name, runs in self.runs.items()}
         ours = by_server.pop(SUBJECT)
-        return min(by_server.values(), key=median), ours
+        return min(by_server.values(), key=lambda theirs: ratios.paired_median(theirs, ours)), ours
 
     def ratio(self) -> float:
         """Requests per CPU second against the better peer."""
-        return ratios.of_medians(*self.costs())
+        return ratios.paired_median(*self.costs())
 
     def cells(self) -> list[str]:
         def each(figure: str, scale: float, form: str) -> str:
@@ -56,27 +56,36 @@ def header(pipeline: int) -> list[str]:
     return [f"pipeline {pipeline}", "ratio", "spread", "CPU µs per request", "1,000 requests/s", "p99 ms"]
 
 
+def add_listeners(server: BenchmarkServer, has_tls: bool) -> int:
+    """Before its start, give a server the further ports that it needs. Returns its TLS port, or 0."""
+    if "--cluster-enabled" in server.arguments:
+        server.arguments += ["--cluster-port", str(free_port())]
+    if not has_tls:
+        return 0
+    tls_port = free_port()
+    make_certificates(server.directory)
+    server.arguments += ["--tls-port", str(tls_port), "--tls-auth-clients", "no"]
+    server.arguments += ["--tls-cert-file", "server.crt", "--tls-key-file", "server.key"]
+    return tls_port
+
+
+def assign_all_slots(server: BenchmarkServer) -> None:
+    with server.client() as client:
+        assert not client.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383").is_error
+        wait_until(
+            lambda: b"cluster_state:ok" in client.call("CLUSTER", "INFO").raw, what="the cluster to serve"
+        )
+
+
 @contextlib.contextmanager
 def prepared(name: str, command: list[str], load: Load) -> Iterator[tuple[BenchmarkServer, int]]:
     """A filled server, and its TLS port or 0."""
     with BenchmarkServer(name, command, load.directives.split()) as server:
-        tls_port = free_port() if load.tls else 0
-        in_cluster = "--cluster-enabled" in load.directives
-        if load.tls:
-            make_certificates(server.directory)
-            server.arguments += ["--tls-port", str(tls_port), "--tls-auth-clients", "no"]
-            server.arguments += ["--tls-cert-file", "server.crt", "--tls-key-file", "server.key"]
-        if in_cluster:
-            server.arguments += ["--cluster-port", str(free_port())]
+        tls_port = add_listeners(server, load.tls)
         server.start()
         server.pin(two_cores()[0])
-        if in_cluster:
-            with server.client() as client:
-                assert not client.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383").is_error
-                wait_until(
-                    lambda: b"cluster_state:ok" in client.call("CLUSTER", "INFO").raw,
-                    what="the cluster to serve",
-                )
+        if "--cluster-enabled" in server.arguments:
+            assign_all_slots(server)
         if any(request.startswith("EVALSHA") for request in load.requests):
             with server.client() as client:
                 for source in SCRIPTS.values():

@@ -21,8 +21,8 @@ PLACES: Final = (
     "bench/*.py",
     "bench/*/__main__.py",
 )
-# Not part of `make proof`: they check nothing, need arguments, or are the proof itself.
-NOT_CHECKS: Final = ("proof", "coverage", "screenshots", "bench-instructions")
+# Not part of `make proof`: they check nothing, or are the proof itself.
+NOT_CHECKS: Final = ("proof", "coverage", "screenshots")
 
 
 class Campaign(NamedTuple):

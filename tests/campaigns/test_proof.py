@@ -28,7 +28,7 @@ def clone(tmp_path):
 
 
 def test_the_proof_runs_every_campaign_that_checks_something():
-    assert set(campaigns()) - set(CAMPAIGNS) == {"proof", "coverage", "screenshots", "bench-instructions"}
+    assert set(campaigns()) - set(CAMPAIGNS) == {"proof", "coverage", "screenshots"}
     assert {"test-all", "asan", "fuzz-c", "campaign", "chaos", "bench-health-check"} <= set(CAMPAIGNS)
 
 
