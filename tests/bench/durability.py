@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
+from bench.ratios import paired_median
 from bench.speed import Row, Test, geometric_mean, take_run
 
 POLICIES = ("everysec", "always")
@@ -20,7 +21,8 @@ REQUESTS = {"everysec": {1: 200_000, 16: 600_000}, "always": {1: 20_000, 16: 200
 
 def wall_ratio(row: Row, name: str) -> float:
     """Requests per second of wall time over those of another server."""
-    return row.requests_per_s(SUBJECT) / row.requests_per_s(name)
+    ours, theirs = ([run.requests_per_s for run in row.runs[each]] for each in (SUBJECT, name))
+    return paired_median(ours, theirs)
 
 
 def measure(

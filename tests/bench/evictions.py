@@ -8,7 +8,8 @@ from pathlib import Path
 from statistics import median
 
 from bench import production, report
-from bench.loads import ANY, Load, strings
+from bench.generator import text
+from bench.loads import ANY, EACH, Load, strings
 from bench.machine import SUBJECT, VALKEY
 
 PIPELINE = 16
@@ -20,6 +21,18 @@ OTHERS = (
 )  # fmt: skip
 GET = Load("GET 200 B", [f"GET {ANY}"], strings(200), directives="--maxmemory 2gb")
 SET = Load("SET 1 KB", strings(1000, ANY), strings(1000), 10**7, "--maxmemory 200mb", 250_000)
+# As `redis-benchmark -t set -d 1024 -r 10000000`.
+SIZED_SETS = tuple(
+    Load(
+        f"SET 1 KB without a TTL, {limit}",
+        [f"SET {ANY} {text(1024)}"],
+        [f"SET {EACH} {text(1024)}"],
+        10**7,
+        f"--maxmemory {limit}",
+        filled_keys,
+    )
+    for limit, filled_keys in (("100mb", 125_000), ("2gb", 2_200_000))
+)
 
 
 @dataclass(frozen=True)
@@ -37,7 +50,11 @@ class Case:
         return [] if server == VALKEY and self.policy.endswith("lrm") else [self.policy]
 
 
-CASES = (*(Case(GET, each) for each in BOUNDED), *(Case(SET, each) for each in (*BOUNDED, *OTHERS)))
+CASES = (
+    *(Case(GET, each) for each in BOUNDED),
+    *(Case(SET, each) for each in (*BOUNDED, *OTHERS)),
+    *(Case(load, "allkeys-lru") for load in SIZED_SETS),
+)
 
 
 def measure(case: Case, commands: dict[str, list[str]], turns: int) -> tuple[production.Row, list[str]]:

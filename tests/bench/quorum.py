@@ -41,7 +41,7 @@ class Row:
 
 
 def rate_row(what: str, ours: list[float], reference: str, theirs: list[float], bound: float) -> Row:
-    ratio = ratios.of_medians(ours, theirs)
+    ratio = ratios.paired_median(ours, theirs)
     our_rate, their_rate = (f"{statistics.median(each):,.0f}/s" for each in (ours, theirs))
     result = f"{ratio:.2f}x ({ratios.spread(ours, theirs)})"
     return Row((what, our_rate, reference, their_rate, result, f">= {bound}x"), ratio >= bound)

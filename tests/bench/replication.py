@@ -166,6 +166,6 @@ def synchronization_cells(found: dict[tuple[str, str], list[float]]) -> list[lis
     for (primary, replica), seconds in found.items():
         ratio = ""
         if reference:
-            ratio = f"{ratios.of_medians(seconds, reference):.2f}"
+            ratio = f"{ratios.paired_median(seconds, reference):.2f}"
         rows.append([primary, replica, f"{statistics.median(seconds):.2f}", ratio])
     return rows

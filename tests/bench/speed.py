@@ -2,8 +2,8 @@
 
 Owns: the list of tests, what each needs in the server beforehand, and how a run is taken.
 Invariants: the servers run at the same time on one core and are measured in turn, A B A B, so that a slow
-minute of the machine hits all of them; redis-benchmark runs on the other core; a ratio is the quotient
-of the medians that are reported beside it.
+minute of the machine hits all of them; redis-benchmark runs on the other core; a ratio is the median
+of the ratios of such pairs.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 
 from bench.loading import large_hash, large_list, large_set, large_zset, send_all
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, two_cores
+from bench.ratios import paired_median
 from support.wire import encode
 
 KEYSPACE = 100_000
@@ -167,7 +168,8 @@ class Row:
 
     def ratio(self, subject: str, reference: str) -> float:
         """Requests per CPU second of the one over the other's; above 1 is faster."""
-        return self.cpu_us(reference) / self.cpu_us(subject)
+        theirs, ours = ([run.cpu_us for run in self.runs[name]] for name in (reference, subject))
+        return paired_median(theirs, ours)
 
 
 def usual_requests(pipeline: int) -> int:

@@ -12,11 +12,11 @@ from bench.report import Table, publish, replace_section, table
 from bench.speed import Row, Run, geometric_mean, means
 
 
-def test_the_ratio_is_the_quotient_of_the_published_medians() -> None:
+def test_the_ratio_is_the_median_of_the_pairs() -> None:
     row = Row("GET", 16)
     row.runs["gossamer"] = [Run(1.0, 1.0), Run(1.0, 4.0), Run(1.0, 2.0)]
     row.runs["redis-server"] = [Run(1.0, 5.0), Run(1.0, 4.0), Run(1.0, 3.0)]
-    assert row.ratio("gossamer", "redis-server") == 2
+    assert row.ratio("gossamer", "redis-server") == 1.5
 
 
 def test_the_mean_of_a_doubling_and_a_halving_is_one() -> None:
@@ -99,7 +99,7 @@ def test_a_load_is_compared_with_the_better_peer_and_drawn() -> None:
     assert {"<slow>", "0.80", "2.00"} <= set(ElementTree.fromstring(chart.svg(rows)).itertext())
 
 
-def test_a_published_ratio_is_the_quotient_of_its_columns() -> None:
+def test_a_published_ratio_lies_within_its_spread_although_the_machine_slows_down() -> None:
     cpu_us = {"gossamer": (1, 1, 4, 4, 4), "a": (2, 2, 2, 8, 8), "b": (9, 9, 9, 9, 9)}
     runs = {name: [production.Run(1, us, 1) for us in series] for name, series in cpu_us.items()}
-    assert production.Row("noisy", 16, runs).cells()[1:4] == ["0.50", "2.00-2.00", "4.00 / 2.00 / 9.00"]
+    assert production.Row("noisy", 16, runs).cells()[1:4] == ["2.00", "2.00-2.00", "4.00 / 2.00 / 9.00"]

@@ -7,12 +7,12 @@ import functools
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from statistics import median
 
 from bench.commands.cases import SETUP, Case
 from bench.commands.datasets import LENGTH_COMMANDS, Dataset
 from bench.generator import PASS, LoadFailed, Run, drive
 from bench.machine import PEERS, REFERENCE, SUBJECT, BenchmarkServer, two_cores
+from bench.ratios import paired_median
 from gossamer.resp.requests import request_bytes
 from support.wire import Reply
 
@@ -36,11 +36,7 @@ class Result:
     def ratio(self, clock: str) -> float:
         """Speed relative to the better peer: the median over neighbouring runs."""
         ours = self.costs(SUBJECT, clock)
-        return min(
-            median(theirs / own for own, theirs in zip(ours, self.costs(name, clock), strict=True))
-            for name in self.runs
-            if name != SUBJECT
-        )
+        return min(paired_median(self.costs(name, clock), ours) for name in self.runs if name != SUBJECT)
 
 
 @functools.lru_cache(maxsize=2)
