@@ -11,7 +11,7 @@ that silences the audit, or moves it to another file, is logged where the lines 
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
@@ -29,16 +29,66 @@ WORD_MAX_BYTES: Final = 128
 WORDS_MAX_BYTES: Final = 640  # so that the server's limit on a line cuts nothing off
 ERROR_MARK: Final = 45  # "-"
 FAILED_LOGIN: Final = "failed login"
+MOVES_LOG: Final = "CONFIG SET"  # the kind of line whose command can change the log's destination
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Line:
+    """Who sent the running command, and what it did. Only a line that is written is turned into text.
+
+    The sender of a script's command is the client that runs the script.
+    """
+
+    def __init__(self, client: Caller, kind: str, words: list[bytes]) -> None:
+        engine = client.engine
+        sender = client.caller or client
+        self.kind: str = kind
+        self.words: list[bytes] = words
+        self.remark: str = ""  # follows the words
+        self.now_ms: i64 = client.loop_state.now_us // 1000
+        self.source: str = ""  # of a replayed command
+        if sender.is_replay_source:
+            is_import = engine.backends.cluster is not None and not engine.is_replica
+            self.source = "a slot migration" if is_import else "the primary's stream"
+        self.user: bytes | None = sender.user.name
+        self.address: bytes = sender.address
+        self.over_unix_socket: bool = sender.over_unix_socket
+        self.client_id: i64 = sender.client_id
+        self.client_name: bytes = b"" if engine.config.settings.hide_user_data_from_log else sender.name
+        self.db_index: i64 = client.db.index
+        self.via_group: bool = sender.is_forwarded
+        self.via_multi: bool = sender.executing != 0
+        self.via_script: bool = sender is not client
+
+    def text(self) -> str:
+        return f"{self.sender_text()}: {self.kind}{words_text(self.words)}{self.remark}"
+
+    def sender_text(self) -> str:
+        address = b"unix:" + self.address.rpartition(b":")[0] if self.over_unix_socket else self.address
+        if self.source:
+            return f"from {self.source} addr={word_text(address)} db={self.db_index}"
+        text = "" if self.user is None else f"user={word_text(self.user)} "
+        text += f"addr={word_text(address)} id={self.client_id}"
+        if self.client_name:
+            text += f" name={word_text(self.client_name)}"
+        text += f" db={self.db_index}"
+        ways = ["group"] if self.via_group else []
+        if self.via_multi:
+            ways.append("multi")
+        if self.via_script:
+            ways.append("script")
+        return text + " via=" + ",".join(ways) if ways else text
 
 
 @final
 class Window:
     """The lines of one kind since the first of them."""
 
-    def __init__(self, end_ms: i64) -> None:
-        self.end_ms: i64 = end_ms
+    def __init__(self, first: Line) -> None:
+        self.end_ms: i64 = first.now_ms + WINDOW_MS
         self.count: i64 = 0
-        self.last: str = ""
+        self.last: Line = first
 
 
 @final
@@ -63,24 +113,27 @@ class Audit:
             if found is not None:
                 found.function = AuditedCommand(self, found, shown).run
 
-    def record(self, kind: str, text: str, now_ms: i64) -> None:
-        if self.follow_log(text) or self.destination is None:
-            return
-        self.end_due_windows(now_ms)
-        window = self.windows.get(kind)
+    def record(self, line: Line) -> None:
+        window = self.windows.get(line.kind)
+        is_left_out = window is not None and window.count >= LINES_PER_WINDOW and line.now_ms < window.end_ms
+        if not is_left_out or line.kind == MOVES_LOG:
+            if self.follow_log(line) or self.destination is None:
+                return
+            self.end_due_windows(line.now_ms)
+            window = self.windows.get(line.kind)
         if window is None:
-            window = Window(now_ms + WINDOW_MS)
-            self.windows[kind] = window
+            window = Window(line)
+            self.windows[line.kind] = window
         window.count += 1
-        window.last = text
+        window.last = line
         if window.count <= LINES_PER_WINDOW:
-            self.write(text)
+            self.write(line.text())
 
     def write(self, text: str) -> None:
         if self.destination is not None:
             self.log.audit(self.level, text, self.destination)
 
-    def follow_log(self, cause: str = "") -> bool:
+    def follow_log(self, cause: Line | None = None) -> bool:
         """If the log has left its destination, write the last lines there and return True.
 
         `cause` is the line of the command that has just run, if any.
@@ -89,8 +142,8 @@ class Audit:
         has_left = self.destination is not None and current != self.destination
         if has_left:
             self.close()
-            if cause:
-                self.write(cause)
+            if cause is not None:
+                self.write(cause.text())
             if current is None:
                 self.write(f"turned off by loglevel {self.settings.loglevel.decode()}")
             else:
@@ -116,7 +169,7 @@ class Audit:
         window = self.windows.pop(kind)
         left_out: i64 = window.count - LINES_PER_WINDOW
         if left_out > 0:
-            self.write(f"left out {left_out} more of {kind}; the last: {window.last}")
+            self.write(f"left out {left_out} more of {kind}; the last: {window.last.text()}")
 
 
 @final
@@ -138,7 +191,7 @@ class AuditedCommand:
         if words is None or (client.caller or client).client_id == 0:  # an internal client, such as the AOF's
             self.function(client, argv)
             return
-        who = sender_text(client, True)
+        line = Line(client, self.kind, words)
         mark: i64 = len(client.reply.out)
         has_failed = True
         try:
@@ -146,20 +199,20 @@ class AuditedCommand:
             has_failed = i64(len(client.reply.out)) > mark and client.reply.out[mark] == ERROR_MARK
         finally:
             if has_failed and self.is_stepwise and len(words) > 1:
-                self.record(client, who, " failed, but may have been applied in part")
+                line.words = []
+                line.remark = " failed, but may have been applied in part"
+                self.audit.record(line)
         if has_failed:
             return
         if not client.is_waiting():
-            self.record(client, who, words_text(words))
+            self.audit.record(line)
         elif client.waits_for(SHUTDOWN):
-            self.record(client, who, words_text(words) + " (pending)")
+            line.remark = " (pending)"
+            self.audit.record(line)
         elif client.waits_for(SHARED_CHANGE):
-            own = applied_here(client, argv, words)
-            if own:
-                self.record(client, who, words_text(own))
-
-    def record(self, client: Caller, who: str, rest: str) -> None:
-        self.audit.record(self.kind, f"{who}: {self.kind}{rest}", client.loop_state.now_us // 1000)
+            line.words = applied_here(client, argv, words)
+            if line.words:
+                self.audit.record(line)
 
 
 @final
@@ -181,8 +234,11 @@ class AuditedLogin:
             if acl.log.denials[DENIED_AUTHENTICATION] > denials and (client.caller or client).client_id != 0:
                 name = login_name(self.name, argv)
                 user = word_text(name) if name in acl.users else "an unknown user"  # it may be a password
-                text = f"{sender_text(client, client.authenticated)}: {FAILED_LOGIN} as {user}"
-                self.audit.record(FAILED_LOGIN, text, client.loop_state.now_us // 1000)
+                line = Line(client, FAILED_LOGIN, [])
+                line.remark = f" as {user}"
+                if not client.authenticated:
+                    line.user = None
+                self.audit.record(line)
             raise
 
 
@@ -196,30 +252,6 @@ def applied_here(client: Caller, argv: list[bytes], words: list[bytes]) -> list[
             if words[at] not in shared:
                 own += [words[at], words[at + 1]]
     return own
-
-
-def sender_text(client: Caller, shows_user: bool) -> str:
-    """Who sent the running command; for a script's command, who runs the script."""
-    engine = client.engine
-    sender = client.caller or client
-    address = sender.address
-    if sender.over_unix_socket:
-        address = b"unix:" + address.rpartition(b":")[0]
-    if sender.is_replay_source:
-        is_import = engine.backends.cluster is not None and not engine.is_replica
-        source = "a slot migration" if is_import else "the primary's stream"
-        return f"from {source} addr={word_text(address)} db={client.db.index}"
-    text = f"user={word_text(sender.user.name)} " if shows_user else ""
-    text += f"addr={word_text(address)} id={sender.client_id}"
-    if sender.name and not engine.config.settings.hide_user_data_from_log:
-        text += f" name={word_text(sender.name)}"
-    text += f" db={client.db.index}"
-    ways = ["group"] if sender.is_forwarded else []
-    if sender.executing:
-        ways.append("multi")
-    if sender is not client:
-        ways.append("script")
-    return text + " via=" + ",".join(ways) if ways else text
 
 
 def word_text(word: bytes) -> str:
