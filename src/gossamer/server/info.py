@@ -87,7 +87,7 @@ class ProcessInfo:
         memory.measure()
         used = int(memory.used_bytes())
         now_s = time.monotonic()
-        if not self.resident_until_s - RESIDENT_VALID_S < now_s < self.resident_until_s:
+        if not self.resident_until_s - RESIDENT_VALID_S <= now_s < self.resident_until_s:
             self.resident = resident_bytes()
             self.system_bytes = system_memory_bytes()
             self.resident_until_s = now_s + RESIDENT_VALID_S

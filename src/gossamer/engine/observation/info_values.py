@@ -79,6 +79,12 @@ def human_bytes(amount: int) -> bytes:
     return fixed(value, 2, b"KMGTP"[power : power + 1])
 
 
+def is_same(one: bytes | int, other: bytes | int) -> bool:
+    if isinstance(one, bytes):
+        return isinstance(other, bytes) and one == other
+    return isinstance(other, int) and one == other
+
+
 @final
 class Slot:
     """Holds the value of one INFO field. Unrelated to cluster slots."""
@@ -87,17 +93,36 @@ class Slot:
         self.name: bytes = name
         self.value: bytes | int = 0
         self.generation: i64 = -1  # the InfoFields.generation in which it was set
+        self.line: bytes = b""  # kept until the value changes, which most never do
+
+    def write_line(self, out: BytesWriter) -> None:
+        if len(self.line) == 0:
+            self.line = self.formatted()
+        write_span(out, self.line, 0, len(self.line))
+
+    def formatted(self) -> bytes:
+        out = BytesWriter()
+        write_span(out, self.name, 0, len(self.name))
+        out.append(58)
+        value = self.value
+        if isinstance(value, bytes):
+            out.write(one_line(value, b"_"))
+        elif -(1 << 61) < value < 1 << 61:
+            write_decimal(out, i64(value))
+        else:
+            out.write(b"%d" % value)
+        write_number(out, 2, LINE_END)
+        return out.getvalue()
 
 
 @final
 class Line:
     """One line of a section, or with `is_numbered` a run of lines: slave0, slave1 and so on."""
 
-    def __init__(self, slot: Slot, default: bytes | None) -> None:
-        self.slot: Slot = slot
-        self.is_numbered: bool = slot.name.endswith(b"*")
-        self.prefix: bytes = slot.name + b":"
-        self.default: bytes = b"" if default is None else self.prefix + default + b"\r\n"
+    def __init__(self, slot: Slot, default: bytes | None, is_numbered: bool) -> None:
+        self.slot: Slot = slot  # of a run, its first
+        self.is_numbered: bool = is_numbered
+        self.default: bytes = b"" if default is None else slot.name + b":" + default + b"\r\n"
 
 
 @final
@@ -109,6 +134,7 @@ class InfoFields:
         self.generation: i64 = 0
         self.slots: dict[bytes, Slot] = {}
         # A cache of `slots`, indexed by the address of the name, which is nearly always a literal.
+        # A slot that another has displaced moves to the neighboring index.
         self.recent: list[Slot] = []
         self.layouts: dict[bytes, list[Line]] = {}  # by section, for `compat`
         self.compat: Compat | None = None
@@ -128,7 +154,9 @@ class InfoFields:
             section = section_of_field(name)
             assert not section or self.declared & SECTION_BITS[section], f"undeclared section of {name!r}"
         slot = self.slot_of(name)
-        slot.value = value
+        if value is not slot.value and not is_same(value, slot.value):
+            slot.value = value
+            slot.line = b""
         slot.generation = self.generation
 
     def __getitem__(self, name: bytes) -> bytes | int:
@@ -147,6 +175,9 @@ class InfoFields:
             slot = self.recent[cache_index]
             if slot.name is name:
                 return slot
+            slot = self.recent[cache_index ^ 1]
+            if slot.name is name:
+                return slot
         return self.find_slot(name, cache_index)
 
     def find_slot(self, name: bytes, cache_index: i64) -> Slot:
@@ -157,6 +188,7 @@ class InfoFields:
         if not self.recent:
             self.recent = [slot] * RECENT_SLOTS
         slot.name = name
+        self.recent[cache_index ^ 1] = self.recent[cache_index]
         self.recent[cache_index] = slot
         return slot
 
@@ -166,39 +198,30 @@ class InfoFields:
             self.layouts = {}
         lines = self.layouts.get(section)
         if lines is None:
-            lines = [Line(self.slot_of(field.name), field.default) for field in fields_of(section, compat)]
+            lines = [
+                Line(self.slot_of(field.name.replace(b"*", b"0")), field.default, field.name.endswith(b"*"))
+                for field in fields_of(section, compat)
+            ]
             self.layouts[section] = lines
         return lines
 
     def write_section(self, out: BytesWriter, section: bytes, compat: Compat) -> None:
         """Append the lines of a section's fields."""
         for line in self.layout_of(section, compat):
-            if line.slot.generation == self.generation:
-                write_span(out, line.prefix, 0, len(line.prefix))
-                value = line.slot.value
-                if isinstance(value, bytes):
-                    text = one_line(value, b"_")
-                    write_span(out, text, 0, len(text))
-                elif 0 <= value < 10:
-                    write_number(out, 1, 48 + i64(value))
-                elif -(1 << 61) < value < 1 << 61:
-                    write_decimal(out, i64(value))
-                else:
-                    out.write(b"%d" % value)
-                write_number(out, 2, LINE_END)
-            elif line.is_numbered:
-                self.write_numbered(out, line.prefix[:-2])
-            else:
+            if line.slot.generation != self.generation:
                 write_span(out, line.default, 0, len(line.default))
+                continue
+            line.slot.write_line(out)
+            if line.is_numbered:
+                self.write_following(out, line.slot.name[:-1])
 
-    def write_numbered(self, out: BytesWriter, stem: bytes) -> None:
-        number: i64 = 0
-        while True:
-            name = stem + format_int(number)
-            text = self.get(name)
-            if not isinstance(text, bytes):
+    def write_following(self, out: BytesWriter, stem: bytes) -> None:
+        """Append the lines of a run after its first."""
+        number: i64 = 1
+        while (slot := self.slots.get(stem + format_int(number))) is not None:
+            if slot.generation != self.generation:
                 return
-            out.write(name + b":" + one_line(text, b"_") + b"\r\n")
+            slot.write_line(out)
             number += 1
 
 
