@@ -46,14 +46,14 @@ from gossamer.server.group.sessions import read_fields, restore_id, restore_sess
 from gossamer.server.group.suspensions import Suspensions
 from gossamer.server.loop import Loop
 from gossamer.server.network.acceptor import Acceptor
-from gossamer.server.network.connection import Connection, stops_reading
+from gossamer.server.network.connection import Connection, Tunnel, stops_reading
 from gossamer.server.network.outgoing import OutgoingConnection
 
 SILENT_TICKS: Final = 3  # after these, producers no longer wait for an entry
 
 
 @final
-class Stream:
+class Stream(Tunnel):
     """What a Connection uses of a socket, except reading: the link gives it its input."""
 
     def __init__(self, downlink: Downlink, stream_id: i64) -> None:
@@ -68,12 +68,12 @@ class Stream:
     def fileno(self) -> int:
         return -1
 
-    def send(self, data: bytes | memoryview) -> int:
+    def send(self, data: bytes) -> i64:
         size: i64 = min(i64(len(data)), self.room_bytes)
         if size <= 0:
-            raise BlockingIOError
+            return 0
         self.room_bytes -= size
-        self.downlink.writer.put(DATA, self.stream_id, bytes(data[: int(size)]))
+        self.downlink.writer.put(DATA, self.stream_id, data if size == len(data) else data[:size])
         return size
 
     def sendmsg(self, pieces: list[bytes | memoryview]) -> int:
@@ -88,7 +88,7 @@ class Stream:
             message = shared.find(piece) if downlink.keeps_messages and isinstance(piece, bytes) else None
             if message is None:
                 self.repeat(numbers)
-                self.send(piece)
+                self.send(piece if isinstance(piece, bytes) else bytes(piece[: self.room_bytes]))
             else:
                 write_i64_le(numbers, downlink.messages.number_of(message))
                 self.room_bytes -= len(message.data)
@@ -238,7 +238,7 @@ class Downlink(OutgoingHandler):
 
     def close(self) -> None:
         self.connection.close()
-        self.reader.frames.clear()
+        self.reader.clear()
         for connection in list(self.connections.values()):
             connection.close()
 
@@ -254,9 +254,7 @@ class Downlink(OutgoingHandler):
             self.engine.backends.log.warning(f"Closing a member's forwarding link: {error.reason.decode()}")
             self.close()
             return
-        frames = self.reader.frames
-        while frames:
-            frame: Frame = frames.popleft()
+        while (frame := self.reader.next()) is not None:
             try:
                 self.handle(frame)
             except ServerEnds:

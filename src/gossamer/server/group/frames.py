@@ -26,11 +26,10 @@ do not send that frame, and ignore it. Only REPEAT names a stream; numbers have 
     from the entry        SYNC     that answer
 """
 
-from collections import deque
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
-from mypy_extensions import i64, u8
+from mypy_extensions import i64, mypyc_attr, u8
 
 from gossamer.base.errors import ProtocolError
 from gossamer.server.network.outgoing import OutgoingConnection
@@ -59,6 +58,7 @@ SESSION_MARGIN_BYTES: Final = 1 << 20
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Frame:
     def __init__(self, kind: i64, stream_id: i64, payload: bytes) -> None:
         self.kind: i64 = kind
@@ -71,7 +71,8 @@ class FrameReader:
     """Splits the bytes of a link into `frames`. A declared length allocates nothing."""
 
     def __init__(self) -> None:
-        self.frames: deque[Frame] = deque()
+        self.frames: list[Frame] = []
+        self.taken: i64 = 0
         self.pieces: list[bytes] = []
         self.held: i64 = 0
         self.needed: i64 = HEADER_BYTES
@@ -100,6 +101,18 @@ class FrameReader:
             position = start + length
         self.held = size - position
         self.pieces = [data[position:]] if position < size else []
+
+    def next(self) -> Frame | None:
+        """The oldest frame that has not been taken yet."""
+        if self.taken == len(self.frames):
+            self.clear()
+            return None
+        self.taken += 1
+        return self.frames[self.taken - 1]
+
+    def clear(self) -> None:
+        self.frames = []
+        self.taken = 0
 
 
 @final

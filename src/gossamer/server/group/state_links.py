@@ -22,7 +22,7 @@ from gossamer.replication.group.sharing import Sharing
 from gossamer.replication.group.subscribers import OFFER, REPORT, Subscriber
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.quorum.messages import MalformedMessage
-from gossamer.server.group.frames import ALL, Frame, FrameReader, FrameWriter
+from gossamer.server.group.frames import ALL, FrameReader, FrameWriter
 from gossamer.server.group.logins import MemberConnection
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import Connection
@@ -83,9 +83,7 @@ class Subscription(MemberConnection):
             self.receive()
 
     def receive(self) -> None:
-        frames = self.reader.frames
-        while frames and self.is_ready:
-            frame: Frame = frames.popleft()
+        while self.is_ready and (frame := self.reader.next()) is not None:
             try:
                 if not self.sharing.on_message(frame.kind, frame.payload):
                     self.has_rejected = True
@@ -161,8 +159,7 @@ class Publication(OutgoingHandler):
             return
         try:
             self.reader.feed(data, STATE_MAX_BYTES)
-            while self.reader.frames:
-                frame: Frame = self.reader.frames.popleft()
+            while (frame := self.reader.next()) is not None:
                 if frame.kind == REPORT and not subscriber.process:  # nothing counts or is sent before this
                     if not self.may_speak_for(self.client, unpack(frame.payload).get(b"process", b"")):
                         self.close()

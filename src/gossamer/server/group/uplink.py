@@ -212,9 +212,8 @@ class Uplink(MemberConnection):
     def on_bytes(self, data: bytes) -> None:
         try:
             self.reader.feed(data, self.engine.limits.client_query_buffer_limit_bytes)
-            frames = self.reader.frames
-            while frames:
-                self.handle(frames.popleft())
+            while (frame := self.reader.next()) is not None:
+                self.handle(frame)
         except ProtocolError as error:
             self.on_lost(error.reason.decode())
 

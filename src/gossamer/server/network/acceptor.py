@@ -257,7 +257,7 @@ def refuse(sock: socket.socket, message: bytes) -> None:
 
 
 def is_loopback(peer: bytes) -> bool:
-    return peer.startswith((b"127.", b"[::1]", b"[::ffff:127."))
+    return peer.startswith(b"127.") or peer.startswith((b"[::1]", b"[::ffff:127."))
 
 
 def wants_tls(config: Config) -> bool:

@@ -122,6 +122,14 @@ class Relay:
         raise NotImplementedError
 
 
+class Tunnel:
+    """Takes the place of the socket of a client that another server has forwarded."""
+
+    def send(self, data: bytes) -> i64:
+        """Returns the bytes accepted, which may be none."""
+        raise NotImplementedError
+
+
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
@@ -205,7 +213,7 @@ class ConnectionTransport(ClientTransport):
 
     def input_bytes(self) -> i64:
         connection = self.connection
-        taken: i64 = connection.parser.position if connection.processing else 0
+        taken: i64 = connection.parser.position if connection.processing else i64(0)
         return connection.parser.buffered_bytes() + taken
 
     def announced_bytes(self) -> i64:
@@ -246,6 +254,10 @@ class Connection(ClientEndpoint):
         # The descriptor for direct system calls; -1 for the test kit's sockets.
         self.direct: i64 = self.descriptor if type(sock) is BARE_SOCKET or type(sock) is socket.socket else -1
         self.has_sendmsg: bool = self.direct >= 0 and HAS_SENDMSG
+        endpoint: object = sock
+        self.tunnel: Tunnel | None = (
+            endpoint if self.descriptor < 0 and isinstance(endpoint, Tunnel) else None
+        )
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
         self.gathered: list[bytes] = []  # replies with long strings; sent before the writer's buffer
@@ -783,7 +795,10 @@ class Connection(ClientEndpoint):
         sent: i64 = 0
         try:
             if not isinstance(data, list):
-                sent = transmit(self.socket, self.direct, data)
+                if self.tunnel is None:
+                    sent = transmit(self.socket, self.direct, data)
+                else:
+                    sent = self.tunnel.send(data if isinstance(data, bytes) else data.getvalue())
             elif self.has_sendmsg:
                 sent = transmit_pieces(self.socket, self.direct, data)
             else:

@@ -6,9 +6,11 @@ import socket
 from collections.abc import Callable
 from typing import Final, cast
 
+from librt.strings import BytesWriter
+
 from gossamer.base.errors import GossamerError
 from gossamer.base.intrinsics import find_byte
-from gossamer.base.numbers import format_int
+from gossamer.base.numbers import write_decimal
 from gossamer.engine.deferring.budgets import Budget
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.network.tcp_options import has_inherited, tune, tune_listener
@@ -154,9 +156,13 @@ def printable_address(family: int, address: object, local: object) -> bytes:
 
 def tcp_address(address: object) -> bytes:
     assert isinstance(address, tuple)
-    host = str(address[0]).encode()
-    port = format_int(int(address[1]))
-    return b"".join([b"[", host, b"]:", port] if find_byte(host, COLON) >= 0 else [host, b":", port])
+    name: str = address[0]
+    host = name.encode()
+    out = BytesWriter()
+    out.write(b"[" + host + b"]" if find_byte(host, COLON) >= 0 else host)
+    out.append(COLON)
+    write_decimal(out, address[1])
+    return out.getvalue()
 
 
 def listen_tcp(host: str, port: int, backlog: int, ipv6: bool) -> socket.socket:

@@ -16,6 +16,7 @@ SHORT_BYTES: Final = 1 << 14
 JOINED_BYTES: Final = 1 << 16
 PIECES_MAX: Final = 1024  # IOV_MAX
 ITERATION_BYTES: Final = 1 << 20  # per connection, before the loop serves the others
+_NO_PIECES: Final[deque[bytes]] = deque()  # never filled; most connections never queue anything
 
 
 @final
@@ -23,7 +24,7 @@ class SendQueue:
     """Bytes for one socket, first in, first out."""
 
     def __init__(self) -> None:
-        self.pieces: deque[bytes] = deque()
+        self.pieces: deque[bytes] = _NO_PIECES
         self.offset: i64 = 0
         self.size: i64 = 0
 
@@ -31,6 +32,8 @@ class SendQueue:
         """Queue a piece of which `sent` bytes were already sent; `sent` may be non-zero only if the queue is empty."""
         left: i64 = i64(len(data)) - sent
         if left > 0:
+            if self.pieces is _NO_PIECES:
+                self.pieces = deque()
             self.pieces.append(data)
             self.size += left
             if sent > 0:
@@ -102,6 +105,6 @@ class SendQueue:
         return joined
 
     def clear(self) -> None:
-        self.pieces = deque()
+        self.pieces = _NO_PIECES
         self.offset = 0
         self.size = 0
