@@ -442,6 +442,10 @@ class PackedTable:
         self.bytes_used = EMPTY_BYTES
         self.at_key = None
 
+    def is_new(self) -> bool:
+        """Whether clear() would have nothing to free."""
+        return self.count == 0 and len(self.buckets) == 1 and self.arena is None and not self.tracks_expires
+
     def reserve(self, entries: i64) -> None:
         """Preallocate the buckets of a new table for this many entries, so that loading need not grow it."""
         buckets: i64 = entries // ENTRIES_PER_BUCKET
@@ -811,20 +815,27 @@ SIZES_APART_MAX: Final = (
 
 def common_keys(small: PackedTable, large: PackedTable) -> list[bytes]:
     """The keys of `small` that `large` has too, in the order of `small`. Both must hold keys without extra bytes."""
-    return keys_by_presence(small, large, True)
+    return keys_by_presence(small, large, True, small.count)
 
 
-def keys_by_presence(small: PackedTable, large: PackedTable, present: bool) -> list[bytes]:
-    """The keys of `small` that `large` has (`present`) or lacks. Despite the names, either table may be larger."""
+def keys_by_presence(small: PackedTable, large: PackedTable, present: bool, enough: i64) -> list[bytes]:
+    """The keys of `small` that `large` has (`present`) or lacks. Despite the names, either table may be larger.
+
+    The search ends with the bucket in which it has found `enough`.
+    """
     common: list[bytes] = []
     count: i64 = len(small.buckets)
-    if len(large.buckets) > SIZES_APART_MAX * count:
-        for key in all_keys(small):
-            if large.find(key) == present:
-                common.append(key)
-        return common
     index: i64 = 0
-    while index < count:
+    if len(large.buckets) > SIZES_APART_MAX * count:
+        while index < count and len(common) < enough:
+            keys = list_with_room(2 * ENTRIES_PER_BUCKET)
+            keys_in(small, index, keys)
+            for key in keys:
+                if large.find(key) == present:
+                    common.append(key)
+            index += 1
+        return common
+    while index < count and len(common) < enough:
         # All keys of this bucket have hashes that are `index` modulo `span`.
         span: i64 = small.mask + 1
         if index < small.split or index >= span:

@@ -88,8 +88,8 @@ def intersect(present: list[Set], limit: i64) -> list[bytes]:
     if sets == 0:
         return common
     table = shown_table(present[0])
+    second = shown_table(present[1]) if sets > 1 else None
     if limit == 0:
-        second = shown_table(present[1]) if sets > 1 else None
         start: i64 = 1
         if table is not None and second is not None:
             common = common_keys(table, second)
@@ -100,6 +100,8 @@ def intersect(present: list[Set], limit: i64) -> list[bytes]:
             common = filtered(common, present[index], True)
     elif table is None:
         add_common(present, present[0].members(), limit, common)
+    elif second is not None and sets == 2:
+        return keys_by_presence(table, second, True, limit)[:limit]
     else:
         bucket: i64 = 0
         while bucket < table.bucket_count() and len(common) < limit:
@@ -196,7 +198,7 @@ def subtract(found: list[Set | None]) -> list[bytes]:
     second = shown_table(found[1]) if len(found) > 1 else None
     start: i64 = 1
     if table is not None and second is not None:
-        members = keys_by_presence(table, second, False)
+        members = keys_by_presence(table, second, False, table.count)
         start = 2
     else:
         members = first.members()
