@@ -258,7 +258,7 @@ class Arena:
     def free_cell(self, location: i64, size: i64) -> None:
         row = self.size_class(size)
         hole: i64 = row.hole
-        if hole < 0 and row.count > 1:
+        if hole < 0 and (row.count > 1 or size <= SPARE_CELL_MAX_BYTES):
             row.hole = location
             return
         if hole >= 0:

@@ -1,8 +1,8 @@
 """A mutable buffer for long strings that APPEND and SETRANGE change in place.
 
 Every other string is plain `bytes`. If a long one were copied whenever a few bytes are added, the time would
-grow with the square of its length. So from BUFFER_MIN_BYTES on such a string is held as a StringBuffer until
-it is overwritten. The keyspace hides this: commands see `bytes`.
+grow with the square of its length. So such a string is held as a StringBuffer until it is overwritten.
+The keyspace hides this: commands see `bytes`.
 """
 
 from typing import Final, final
@@ -13,7 +13,8 @@ from gossamer.base.intrinsics import copy_span, cut, prefetch_object, prefetch_s
 from gossamer.datatypes.value import OBJECT_BYTES, Value
 
 BUFFER_MIN_BYTES: Final = 2048
-ROOMY_MAX_BYTES: Final = 65536  # up to this length, short appends reserve half as much again
+APPENDED_MIN_BYTES: Final = 512  # after APPEND, which is usually repeated
+ROOMY_MAX_BYTES: Final = 65536  # up to this length, appends reserve half as much again
 _BYTEARRAY_BYTES: Final = 56
 
 
@@ -59,12 +60,14 @@ class StringBuffer(Value):
     def append(self, tail: bytes) -> None:
         length: i64 = len(self.data)
         size: i64 = length + len(tail)
-        if self.room < size <= ROOMY_MAX_BYTES and len(tail) < length // 8:
+        if self.room < size <= ROOMY_MAX_BYTES:
             # A bytearray grows by only an eighth, but keeps its memory until it has shrunk by half.
             self.room = size + size // 2
             self.data += bytes(self.room - length)
-            del self.data[length:]
-        self.data += tail
+            copy_span(self.data, length, tail, 0, len(tail))
+            del self.data[size:]
+        else:
+            self.data += tail
 
     def overwrite(self, offset: i64, piece: bytes) -> None:
         """Write piece at offset; a gap after the old end is filled with zero bytes."""
