@@ -50,7 +50,7 @@ from gossamer.datatypes.packed_table import (
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.stream_packing import PackedStream, has_shrunk, pack_stream, split_stream, to_hold
 from gossamer.datatypes.streams import Stream
-from gossamer.datatypes.strings import BUFFER_MIN_BYTES, StringBuffer, overwritten
+from gossamer.datatypes.strings import APPENDED_MIN_BYTES, BUFFER_MIN_BYTES, StringBuffer, overwritten
 from gossamer.datatypes.timed_values import TimedValue
 from gossamer.datatypes.value import (
     KIND_ARRAY_PACKED,
@@ -480,7 +480,7 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         size: i64 = self.found_string_length(key) + i64(len(tail))
-        if size < BUFFER_MIN_BYTES:
+        if size < APPENDED_MIN_BYTES:
             table = self.table
             if table.at_meta & META_ARENA:
                 self.keep_access()
@@ -814,7 +814,7 @@ class Database:
 
     def scan_slot(self, slot: i64, slot_cursor: i64, keys: list[bytes]) -> i64:
         """scan() for one hash slot in cluster mode; returns the next cursor, or 0 at the end."""
-        return 0 if self.by_slot is None else self.by_slot.scan_slot(slot, slot_cursor, keys)
+        return i64(0) if self.by_slot is None else self.by_slot.scan_slot(slot, slot_cursor, keys)
 
     def is_hidden(self, key: bytes) -> bool:
         """Whether a key belongs to a slot that is still being imported, and so is hidden from clients."""
@@ -1137,27 +1137,38 @@ class Database:
         if self.state.weighted is not None and self.size() > 0:
             self.state.weighted.evicted.clear()  # more memory would not have kept these keys
         capture = self.capture
+        if capture is None and self.by_slot is None and self.table.is_new():
+            return
         self.capture = None
         if capture is not None and not capture.is_complete():
             capture.adopt(self.tables(), self.values_bytes + self.table_bytes())
             self.table = PackedTable(ACCESS_BYTES)
         else:
-            for key in self.state.guard.frozen:
-                for frozen in self.copies_of(key):
-                    self.state.guard.record_removal(key, frozen.value)
+            if self.state.guard.frozen:
+                for key in self.state.guard.frozen:
+                    for frozen in self.copies_of(key):
+                        self.state.guard.record_removal(key, frozen.value)
+            is_small: bool = self.used_bytes() < LARGE_BYTES
             for table in self.tables():
-                self.state.lazyfree.free_table_later(table)
+                if is_small:
+                    self.state.lazyfree.freed_objects += table.count
+                    table.clear()
+                else:
+                    self.state.lazyfree.free_table_later(table)
         if self.by_slot is not None:
             self.keep_by_slot()
         self.values_bytes = 0
         self.held_streams = 0
-        self.stream_objects = set()
+        if self.stream_objects:
+            self.stream_objects = set()
         self.held_module_values = 0
         self.held_arrays = 0
         self.packed_arrays = 0
-        self.state.lazyfree.free_later(self.timed_hashes.hashes)
-        self.timed_hashes.clear()
-        self.state.lazyfree.free_later(self.protected)
+        if self.timed_hashes.count() > 0:
+            self.state.lazyfree.free_later(self.timed_hashes.hashes)
+            self.timed_hashes.clear()
+        if self.protected.count() > 0:
+            self.state.lazyfree.free_later(self.protected)
         self.protected = ProtectedKeys()
         self.expire_sample.invalidate()
 
@@ -1259,7 +1270,7 @@ class Database:
 
     def count_in_slot(self, slot: i64) -> i64:
         """Number of keys in a hash slot (cluster mode)."""
-        return 0 if self.by_slot is None else self.by_slot.count_in_slot(slot)
+        return i64(0) if self.by_slot is None else self.by_slot.count_in_slot(slot)
 
     def has_keys_in_slot(self, slot: i64) -> bool:
         """Unlike a count, this stops at the first key."""

@@ -20,7 +20,6 @@ from gossamer.base.intrinsics import (
     load,
     prefetch_item,
     prefetch_span,
-    same_bytes,
     truncated,
 )
 from gossamer.base.limits import (
@@ -80,6 +79,7 @@ class Candidate:
     def __init__(self) -> None:
         self.score: i64 = 0
         self.key: bytes = b""
+        self.tag: i64 = 0  # a byte of the key's hash, which saves most comparisons of keys
         self.db_index: i64 = 0
         self.access: i64 = 0  # the key's access field when it was sampled
         self.handle: i64 = -1  # of its value in the arena, if it was there
@@ -376,7 +376,7 @@ class Evictor:
     def worst_score(self) -> i64:
         """The score that a key must exceed to enter the pool."""
         # Filling up the pool with poor candidates takes time, and the weighted policies gain nothing from it.
-        enough: i64 = i64(WEIGHTED_POOL_MIN) if self.pool_policy & POLICY_WEIGHTED else POOL_SIZE
+        enough: i64 = i64(WEIGHTED_POOL_MIN) if self.pool_policy & POLICY_WEIGHTED else i64(POOL_SIZE)
         return self.pool[0].score if len(self.pool) >= enough else i64(-1)
 
     def offer_found(self, database: Database, score: i64) -> None:
@@ -393,22 +393,23 @@ class Evictor:
         handle: i64 = table.found_reference() if table.at_meta & META_ARENA else i64(-1)
         if handle >= 0:
             table.own_arena().prefetch_location(handle)
-        size: i64 = len(key)
+        tag: i64 = load(table.buckets[table.at_bucket], table.at_slot, 1)
         at: i64 = n
-        while at > 0 and pool[at - 1].score >= score:
-            at -= 1
-        i: i64 = at
-        while i < n and pool[i].score == score:
-            if len(pool[i].key) == size and same_bytes(pool[i].key, 0, key, 0, size):
-                if pool[i].db_index == database.index:
+        while at > 0:
+            above = pool[at - 1]
+            if above.score < score:
+                break
+            if above.tag == tag and above.score == score and above.db_index == database.index:
+                if above.key == key:
                     return
-            i += 1
+            at -= 1
         candidate = pool[0] if n >= POOL_SIZE else self.spare
         self.spare = None
         if candidate is None:
             candidate = Candidate()
         candidate.score = score
         candidate.key = key
+        candidate.tag = tag
         candidate.db_index = database.index
         candidate.access = table.at_extra
         candidate.handle = handle

@@ -75,11 +75,14 @@ class Keyspace:
 
     def expiring_sets(self) -> int:
         """Number of sets with expiring members."""
-        return sum([int(database.timed_hashes.sets) for database in self.databases])
+        total: i64 = 0
+        for database in self.databases:
+            total += database.timed_hashes.sets
+        return total
 
     def used_bytes(self) -> i64:
         """Accounted memory of all keys, values and indexes."""
-        total: i64 = self.modules.used_bytes() if self.modules.active else 0
+        total: i64 = self.modules.used_bytes() if self.modules.active else i64(0)
         for i in range(i64(len(self.databases))):  # a hot path under maxmemory; most databases are empty
             if self.databases[i].by_slot is None and self.databases[i].table.count == 0:
                 total += self.databases[i].table.bytes_used
