@@ -250,7 +250,7 @@ class Router(ClusterRouting):
         elif leaves_for is not None or arrives:
             if command.name == b"migrate" and not on_replica:
                 return None
-            missing: i64 = 0 if is_channel else self.count_missing(client, keys)
+            missing: i64 = i64(0) if is_channel else self.count_missing(client, keys)
             if leaves_for is not None and missing:
                 if missing < i64(len(keys.positions)):
                     return TRY_AGAIN

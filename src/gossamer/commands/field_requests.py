@@ -75,12 +75,12 @@ class FieldRequest:
         time: i64 = integer_argument(argument)
         if time < 0 and latest_ms == LAST_REDIS_EXPIRE_MS:
             raise CommandError(b"ERR invalid expire time, must be >= 0")
-        base_ms: i64 = 0 if self.unit.endswith(b"AT") else now_ms
+        base_ms: i64 = i64(0) if self.unit.endswith(b"AT") else now_ms
         factor: i64 = 1000 if self.unit.startswith(b"E") else 1
         if time < 0 or time > (latest_ms - base_ms) // factor:
             raise CommandError(invalid_expire(self.name))
         time = base_ms + time * factor
-        self.expire_ms = time if time > 0 else 1
+        self.expire_ms = time if time > 0 else i64(1)
 
     def set_option(self, argument: bytes, may_repeat: bool) -> bytes:
         """Apply an option of HGETEX, HSETEX or SADDEX; return Redis's error for it, if any."""

@@ -477,7 +477,7 @@ def answer_search(session: Session, search: Search, event: bytes) -> None:
     found = Found()
     order = vec[i64]()
     if search.zset is not None:
-        found.search(search.zset, search.shape, search.count if search.any else 0)
+        found.search(search.zset, search.shape, search.count if search.any else i64(0))
         sort: i64 = search.sort
         if search.count > 0 and sort == 0 and not search.any:
             sort = 1

@@ -38,7 +38,7 @@ def expire_each(session: Session, value: TimedValue | None, request: FieldReques
     session.reply.array(len(request.items))
     changed: list[bytes] = []
     for field in request.items:
-        current: i64 = NO_FIELD if value is None else value.expire_time(field)
+        current: i64 = i64(NO_FIELD) if value is None else value.expire_time(field)
         if value is None or current == NO_FIELD:
             session.reply.integer(NO_FIELD)
         elif not allows(request.conditions, current, request.expire_ms):
@@ -112,9 +112,9 @@ def write_times(
     """
     session.reply.array(len(fields))
     for field in fields:
-        time: i64 = NO_FIELD if value is None else value.expire_time(field)
+        time: i64 = i64(NO_FIELD) if value is None else value.expire_time(field)
         if time >= 0:
-            time = time - base_ms if time > base_ms else 0
+            time = time - base_ms if time > base_ms else i64(0)
             if next_second_ms != 0:
                 time = time // 1000 + (1 if time % 1000 >= next_second_ms else 0)
         session.reply.integer(time)
@@ -154,7 +154,7 @@ def persist_each(session: Session, value: TimedValue | None, fields: list[bytes]
     session.reply.array(len(fields))
     persisted: list[bytes] = []
     for field in fields:
-        time: i64 = NO_FIELD if value is None else value.expire_time(field)
+        time: i64 = i64(NO_FIELD) if value is None else value.expire_time(field)
         if value is None or time < 0:
             session.reply.integer(time)
         else:
@@ -248,7 +248,7 @@ def set_pairs(session: Session, key: bytes, value: Hash, request: FieldRequest) 
             value.set(field, pairs[index + 1])
             value.set_expire(field, request.expire_ms)
     if not keeps:
-        propagate_pairs(session, key, pairs, request.expire_ms if request.expire_ms != 0 else -1)
+        propagate_pairs(session, key, pairs, request.expire_ms if request.expire_ms != 0 else i64(-1))
     elif session.limits.compat.propagates_hsetex:
         session.propagate([b"HSETEX", key, b"KEEPTTL", b"FIELDS", format_int(len(pairs) // 2), *pairs])
     else:

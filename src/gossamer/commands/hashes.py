@@ -387,7 +387,7 @@ def hrandfield(session: Session, argv: list[bytes]) -> None:
     count = -count
     start_pairs(session, count, with_values)
     while count > 0 and not session.reply.is_discarding:
-        chunk: i64 = count if count < _CHUNK else _CHUNK
+        chunk: i64 = count if count < _CHUNK else i64(_CHUNK)
         reply_pairs(session, value.random_pairs(session.rng, chunk), with_values)
         count -= chunk
 

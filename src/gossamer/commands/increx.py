@@ -176,7 +176,7 @@ def store(session: Session, key: bytes, text: bytes, options: Options, expire_ms
     if exists:
         db.replace_found_string(key, kind, text, expire_ms)
     else:
-        db.insert_string(key, kind, text, expire_ms if expire_ms > 0 else NO_EXPIRE)
+        db.insert_string(key, kind, text, expire_ms if expire_ms > 0 else i64(NO_EXPIRE))
     session.changed(key, NOTIFY_STRING, b"incrbyfloat" if is_float else b"incrby")
     effect = [b"SET", key, text]
     if expire_ms > 0:

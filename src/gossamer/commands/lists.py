@@ -220,7 +220,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
     value = session.db.lookup_list(argv[1], False)
     found: list[int] = []
     if value is not None:
-        found = value.positions(argv[2], rank, 1 if count < 0 else count, max_compared)
+        found = value.positions(argv[2], rank, i64(1) if count < 0 else count, max_compared)
     if count >= 0:
         reply.array(len(found))
         for index in found:

@@ -115,7 +115,7 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
                 raise CommandError(NOT_INTEGER) from None
             if count < 1:
                 raise CommandError(SYNTAX)
-            options.count = count if count < _COUNT_LIMIT else _COUNT_LIMIT
+            options.count = count if count < _COUNT_LIMIT else i64(_COUNT_LIMIT)
         elif name == b"MATCH" and has_value:
             options.pattern = argv[i + 1] if argv[i + 1] != b"*" else None
         elif name == b"TYPE" and has_value and kind == SCAN_KEYSPACE:

@@ -337,7 +337,7 @@ def srandmember(session: Session, argv: list[bytes]) -> None:
     count = -count
     reply.array(count)
     while count > 0 and not session.reply.is_discarding:
-        chunk: i64 = count if count < _CHUNK else _CHUNK
+        chunk: i64 = count if count < _CHUNK else i64(_CHUNK)
         reply.bulks(
             value.draw_visible(session.rng, chunk, False)
             if hides

@@ -336,8 +336,8 @@ def chosen_elements(session: Session, key: bytes, request: SortRequest) -> list[
         if value.may_hide():
             request.is_repeatable = False
     length: i64 = value.live_length() if isinstance(value, Set) else value.length()
-    start: i64 = request.offset if request.offset > 0 else 0
-    count: i64 = length - start if start < length else 0
+    start: i64 = request.offset if request.offset > 0 else i64(0)
+    count: i64 = length - start if start < length else i64(0)
     if 0 <= request.count < count:
         count = request.count
     if request.unsorted and not isinstance(value, Set):

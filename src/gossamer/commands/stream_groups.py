@@ -344,7 +344,7 @@ def reply_rows(session: Session, group: ConsumerGroup, rows: list[bytes]) -> Non
         reply.array(4)
         reply.bulk(format_id(row[:ID_BYTES]))
         reply.bulk(group.owner_name(entry))
-        reply.integer(-1 if entry.consumer_number == NO_CONSUMER else max(idle_ms(session, entry), 0))
+        reply.integer(i64(-1) if entry.consumer_number == NO_CONSUMER else max(idle_ms(session, entry), 0))
         reply.integer(entry.delivery_count)
 
 

@@ -110,7 +110,7 @@ def parse_full(argv: list[bytes]) -> i64:
     if argv[4].upper() != b"COUNT":
         raise CommandError(wrong_shape(argv[1], b"XINFO"))
     count = integer_argument(argv[5])
-    return _FULL_COUNT if count < 0 else count
+    return i64(_FULL_COUNT) if count < 0 else count
 
 
 def reply_full(session: Session, stream: Stream, count: i64) -> None:
@@ -240,7 +240,7 @@ def xinfo_consumers(session: Session, argv: list[bytes]) -> None:
         if shows_active_time:
             reply.bulk(b"inactive")
             active_ms: i64 = consumer.active_time_ms
-            reply.integer(NEVER_MS if active_ms == NEVER_MS else max(now_ms - active_ms, 0))
+            reply.integer(i64(NEVER_MS) if active_ms == NEVER_MS else max(now_ms - active_ms, 0))
 
 
 def xinfo_help(session: Session, argv: list[bytes]) -> None:

@@ -585,7 +585,7 @@ def read_history(
     finder = EntryFinder(stream)
     written: i64 = 0
     while True:
-        step: i64 = _HISTORY_STEP if options.bytes_left == I64_MAX else i64(1)
+        step: i64 = i64(_HISTORY_STEP) if options.bytes_left == I64_MAX else i64(1)
         if count > 0:
             step = min(step, count - written)
         rows = consumer.pending.rows_from(start, step)

@@ -146,7 +146,7 @@ def xtrim(session: Session, argv: list[bytes]) -> None:
 def xlen(session: Session, argv: list[bytes]) -> None:
     """XLEN key"""
     stream = lookup_entries(session, argv[1], False)
-    session.reply.integer(0 if stream is None else stream.entry_count)
+    session.reply.integer(i64(0) if stream is None else stream.entry_count)
 
 
 def xrange(session: Session, argv: list[bytes]) -> None:

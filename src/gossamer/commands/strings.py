@@ -338,7 +338,7 @@ def strlen(session: Session, argv: list[bytes]) -> None:
     """STRLEN key"""
     key = argv[1]
     db = session.db
-    session.reply.integer(db.found_string_length(key) if db.find_read(key) else 0)
+    session.reply.integer(db.found_string_length(key) if db.find_read(key) else i64(0))
 
 
 def getrange(session: Session, argv: list[bytes]) -> None:
@@ -394,7 +394,7 @@ def setrange(session: Session, argv: list[bytes]) -> None:
     if offset < 0:
         raise CommandError(b"ERR offset is out of range")
     found: bool = db.find_write(key)
-    length: i64 = db.found_string_length(key) if found else 0
+    length: i64 = db.found_string_length(key) if found else i64(0)
     if len(piece) == 0:
         session.reply.integer(length)
         return

@@ -197,7 +197,7 @@ def count_range(session: Session, key: bytes, bounds: Bounds) -> None:
     count: i64 = 0
     if zset is not None:
         count = bounds.end_rank(zset, False) - bounds.start_rank(zset, False)
-    session.reply.integer(count if count > 0 else 0)
+    session.reply.integer(count if count > 0 else i64(0))
 
 
 # -- replying ---------------------------------------------------------------------------------------------

@@ -67,7 +67,7 @@ def _back_lengths(lp: bytes) -> list[int]:
     end: i64 = len(lp) - 1
     position: i64 = listpack.HEADER_BYTES
     while position + 5 < end:
-        size: i64 = i64(read_i32_le(lp, position + 1)) if lp[position] == 0xF0 else 0
+        size: i64 = i64(read_i32_le(lp, position + 1)) if lp[position] == 0xF0 else i64(0)
         if not is_ambiguous_element(size):
             position += listpack.entry_bytes(lp, position)
             continue

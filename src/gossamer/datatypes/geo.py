@@ -103,12 +103,12 @@ def centre(index: i64, limit: float) -> float:
 
 def lowest_cell(degrees: float, limit: float) -> i64:
     """A lower bound for the index of the finest cells whose centre is at or above `degrees`."""
-    return 0 if degrees <= -limit else index_of(degrees, limit, cells_along(STEP_MAX)) - 1
+    return i64(0) if degrees <= -limit else index_of(degrees, limit, cells_along(STEP_MAX)) - 1
 
 
 def highest_cell(degrees: float, limit: float) -> i64:
     """An upper bound for the index of the finest cells whose centre is at or below `degrees`."""
-    return _NO_CELL if degrees >= limit else index_of(degrees, limit, cells_along(STEP_MAX)) + 1
+    return i64(_NO_CELL) if degrees >= limit else index_of(degrees, limit, cells_along(STEP_MAX)) + 1
 
 
 def bits_of(score: float) -> i64:
@@ -357,7 +357,7 @@ def step_for(reach_m: float, latitude: float) -> i64:
             step -= 1
     if step < 1:
         return 1
-    return step if step < STEP_MAX else STEP_MAX
+    return step if step < STEP_MAX else i64(STEP_MAX)
 
 
 # The nine cells to search, in Redis's order, as offsets from the centre cell: 0, 1 and 2 stand for -1, 0 and +1.

@@ -308,7 +308,7 @@ class List(Value):
         backwards: bool = rank < 0
         to_skip: i64 = -rank - 1 if backwards else rank - 1
         quicklist = self.quicklist
-        nodes: i64 = 1 if quicklist is None else quicklist.node_count()
+        nodes: i64 = i64(1) if quicklist is None else quicklist.node_count()
         total: i64 = self.length()
         compared: i64 = 0
         done: i64 = 0

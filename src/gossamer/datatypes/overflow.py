@@ -15,7 +15,7 @@ OVERFLOW_BYTES: Final = 160  # size of the object and its list
 
 def held_bytes(held: object) -> i64:
     """The bytes that an object adds to a table's memory usage. A Value's content is counted by its owner."""
-    return SLOT_BYTES + heap_bytes(len(held)) if isinstance(held, bytes) else SLOT_BYTES
+    return SLOT_BYTES + heap_bytes(len(held)) if isinstance(held, bytes) else i64(SLOT_BYTES)
 
 
 @final

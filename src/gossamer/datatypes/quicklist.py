@@ -58,7 +58,7 @@ class Quicklist:
         self.limits: Limits = limits
         # As in Redis, a list keeps the node limits that were in effect when it was created.
         max_bytes: i64 = limit_bytes(limits)
-        self.max_bytes: i64 = max_bytes if max_bytes >= 0 else SAFETY_LIMIT_BYTES
+        self.max_bytes: i64 = max_bytes if max_bytes >= 0 else i64(SAFETY_LIMIT_BYTES)
         self.max_count: i64 = limit_count(limits)
         self.nodes: list[QuicklistNode] = []
         self.first: i64 = 0
@@ -496,7 +496,7 @@ class Quicklist:
         if not limits_apply or (self.allows(node, size) and not self.needs_own_node(size)):
             self.insert_into(at, before, element)
             return
-        at_edge: bool = before == (node.count if after else 0)
+        at_edge: bool = before == (node.count if after else i64(0))
         neighbour: i64 = at + 1 if after else at - 1
         if self.splits_for(size):
             if not at_edge:
@@ -511,7 +511,7 @@ class Quicklist:
                 self.insert_into(at, before, element)
                 self.merge_around(at + 1)
         elif self.first <= neighbour < len(self.nodes) and self.allows(self.nodes[neighbour], size):
-            self.insert_into(neighbour, 0 if after else self.nodes[neighbour].count, element)
+            self.insert_into(neighbour, i64(0) if after else self.nodes[neighbour].count, element)
         else:
             fresh = raw_node(element)
             if size <= self.max_bytes:
@@ -520,7 +520,7 @@ class Quicklist:
 
     def insert_into(self, at: i64, offset: i64, element: bytes) -> None:
         node = self.nodes[at]
-        pos: i64 = listpack.seek(node.data, offset) if offset < node.count else -1
+        pos: i64 = listpack.seek(node.data, offset) if offset < node.count else i64(-1)
         self.put_data(at, listpack.insert_at(node.data, pos, [element]), node.count + 1)
 
     def split(self, at: i64, offset: i64) -> None:

@@ -428,7 +428,7 @@ class Set(TimedValue):
 
     def intset_bound(self) -> i64:
         bound: i64 = self.limits.set_max_intset_entries
-        return bound if bound < MAX_INTSET_ENTRIES else MAX_INTSET_ENTRIES
+        return bound if bound < MAX_INTSET_ENTRIES else i64(MAX_INTSET_ENTRIES)
 
     def has_room(self, count: i64, size: i64) -> bool:
         """Whether a listpack of `count` members may take one more, which grows it to `size` bytes."""
@@ -503,7 +503,7 @@ class Set(TimedValue):
             return
         bound: i64 = self.intset_bound()
         if not self.is_intset:
-            bound = self.limits.set_max_listpack_entries if self.limits.compat.since_72 else -1
+            bound = self.limits.set_max_listpack_entries if self.limits.compat.since_72 else i64(-1)
         if self.length() > bound:
             self.become_large()
 

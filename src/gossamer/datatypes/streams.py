@@ -533,7 +533,7 @@ class StreamWalk:
         self.has_started: bool = False  # the cursor is on an entry that next() returned
         self.index: i64
         if start > stop:
-            self.index = -1 if backward else i64(len(self.nodes))
+            self.index = i64(-1) if backward else i64(len(self.nodes))
         elif backward:
             self.index = stream.node_of(stop) + 1
         else:

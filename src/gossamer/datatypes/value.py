@@ -115,7 +115,7 @@ class Value:
 
     def free_effort(self) -> i64:
         """How many pieces there are to free, as the real servers count them; 0 for a value in one piece."""
-        return 0 if self.packed() is not None else self.length()
+        return i64(0) if self.packed() is not None else self.length()
 
     def prefetch(self, step: i64, argv: list[bytes]) -> None:
         """Prefetch the memory that a request is likely to need, in PREFETCH_STEPS calls from step 0 on.

@@ -50,7 +50,7 @@ class ExpireCycle:
     def configure(self, effort: i64, hz: i64) -> None:
         """Apply `active-expire-effort` (1 to 10) and `hz`."""
         self.share_percent = SHARE_PERCENT + 2 * (effort - 1)
-        self.hz = hz if hz > 0 else 1
+        self.hz = hz if hz > 0 else i64(1)
 
     def slow(self) -> i64:
         """Run one slice of the slow (timer-driven) cycle; returns the ms until the next."""

@@ -143,7 +143,7 @@ class LazyFree:
             self.last_us = self.queued_bytes = 0
             return IDLE_MS
         now_us: i64 = clock.now_us()
-        share_us: i64 = (now_us - self.last_us) // 2 if self.last_us else 0
+        share_us: i64 = (now_us - self.last_us) // 2 if self.last_us else i64(0)
         if not self.is_urgent():
             share_us = min(share_us, i64(SLICE_MAX_US))
         until_us: i64 = now_us + max(share_us, i64(SLICE_US))
@@ -151,5 +151,5 @@ class LazyFree:
         while more and now_us < until_us:
             more = self.free_step()
             now_us = clock.now_us()
-        self.last_us = now_us if more else 0
+        self.last_us = now_us if more else i64(0)
         return PAUSE_MS if more else IDLE_MS

@@ -70,7 +70,7 @@ class ReplicaWrittenExpiries:
         if db_key[0] >= len(databases):
             return 0
         database = databases[db_key[0]]
-        return database.table.at_expire if database.locate(db_key[1]) else 0
+        return database.table.at_expire if database.locate(db_key[1]) else i64(0)
 
     def sweep(self) -> None:
         """Remove expired keys for about a millisecond; an unfinished round continues in the next call."""

@@ -19,7 +19,7 @@ class ProtectedKeys:
         self.table: PackedTable | None = None  # None if empty
 
     def count(self) -> i64:
-        return 0 if self.table is None else self.table.count
+        return i64(0) if self.table is None else self.table.count
 
     def used_bytes(self) -> i64:
         return i64(0) if self.table is None else self.table.bytes_used

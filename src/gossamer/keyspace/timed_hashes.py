@@ -27,7 +27,7 @@ class TimedHashes:
 
     def count(self) -> i64:
         """Number of hashes and sets with expiring elements."""
-        return 0 if self.hashes is None else self.hashes.count
+        return i64(0) if self.hashes is None else self.hashes.count
 
     def used_bytes(self) -> i64:
         return i64(0) if self.hashes is None else self.hashes.bytes_used

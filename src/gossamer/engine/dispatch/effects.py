@@ -105,7 +105,7 @@ def effects_for(
     own_databases: list[i64] = []
     for i in range(len(effects)):
         db_index: i64 = databases[i]
-        targets: i64 = db_index >> TARGETS_SHIFT if db_index >= 0 else 0
+        targets: i64 = db_index >> TARGETS_SHIFT if db_index >= 0 else i64(0)
         if targets == 0 or targets & feed:
             own.append(effects[i])
             own_databases.append(db_index if db_index < 0 else db_index & DATABASE_MASK)
