@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossamer.engine.scripts.lua_source import opening, respelled
+from gossamer.engine.scripts.lua_source import Source
 from support.in_process.engines import new_client
 
 
@@ -21,7 +21,7 @@ from support.in_process.engines import new_client
     ],
 )
 def test_source_is_rewritten_where_luajit_would_parse_it_differently(text: bytes, spelled: bytes) -> None:
-    assert respelled(text, True) == spelled
+    assert Source(text, True).respelled() == spelled
 
 
 @pytest.mark.parametrize(
@@ -30,6 +30,7 @@ def test_source_is_rewritten_where_luajit_would_parse_it_differently(text: bytes
         ("local function f(...) return arg.n + #arg end return f(7, 8, nil)", 5),
         ("local function f(a, ...) local g = function() return arg[1] end return g() end return f(7, 8)", 8),
         ("local function f(...) return select('#', ...) end return f(7, 8, nil)", 3),
+        ("local function f(...) return #('a'..arg[1]) end return f(7)", 2),
         ("local t = {arg = 4} local function f(...) return t.arg end return f(7)", 4),
     ],
 )
@@ -39,7 +40,7 @@ def test_functions_have_the_table_arg_as_in_lua(body: str, answer: int) -> None:
 
 def test_functions_inside_keep_their_tail_calls() -> None:
     text = b"local function f(n) if n > 0 then return f(n - 1) end return 'done' end"
-    assert respelled(text, False) == text
+    assert Source(text, False).respelled() == text
 
 
 @pytest.mark.parametrize(
@@ -72,26 +73,46 @@ def test_json_and_messagepack_of_a_table_are_the_same_in_every_process() -> None
 
 
 @pytest.mark.parametrize(
-    ("text", "head", "libraries"),
+    ("text", "parameters", "given", "copied"),
     [
-        (b"return redis.call('GET', KEYS[1])", b"(KEYS, \x80a) ", b"redis"),
-        (b"for i = 1, #ARGV do redis.call('GET', ARGV[i]) end", b"(\x80k, ARGV) ", b"redis"),
-        (b"for _, key in ipairs(KEYS) do string.len(key) end", b"(KEYS, \x80a) ", b"string"),
-        (b"while KEYS[1] do KEYS = {} end", b"(\x80k, \x80a) ", b""),
-        (b"while KEYS[1] do local x, KEYS = 1 end", b"(\x80k, \x80a) ", b""),
-        (b"while KEYS[1] do return KEYS + 1 end", b"(\x80k, \x80a) ", b""),
-        (b"while redis.call do redis() end", b"(\x80k, \x80a) ", b""),
-        (b"for i = 1, 2 do x.redis = y end", b"(\x80k, \x80a) ", b""),
-        (
-            b"for i = 1, 2 do f(redis.call, string.len('')) end",
-            b"(\x80k, \x80a) local redis = redis ",
-            b"string",
-        ),
-        (b"return string.len(x..string.rep('x', 3))", b"(\x80k, \x80a) ", b"string"),
+        (b"return redis.call('GET', KEYS[1])", b"KEYS,\x80a", b"redis", b""),
+        (b"for i = 1, #ARGV do redis.call('GET', ARGV[i]) end", b"\x80k,ARGV", b"redis", b""),
+        (b"for _, key in ipairs(KEYS) do string.len(key) end", b"KEYS,\x80a", b"string", b""),
+        (b"while KEYS[1] do KEYS = {} end", b"\x80k,\x80a", b"", b""),
+        (b"while KEYS[1] do local x, KEYS = 1 end", b"\x80k,\x80a", b"", b""),
+        (b"while KEYS[1] do return KEYS + 1 end", b"\x80k,\x80a", b"", b""),
+        (b"while redis.call do redis() end", b"\x80k,\x80a", b"", b""),
+        (b"for i = 1, 2 do x.redis = y end", b"\x80k,\x80a", b"", b""),
+        (b"for i = 1, 2 do f(redis.call, string.len('')) end", b"\x80k,\x80a", b"string", b"redis"),
+        (b"return string.len(x..string.rep('x', 3))", b"\x80k,\x80a", b"string", b""),
+        (b"-- KEYS, redis...\nredis.call('ARGV', KEYS[1], [[redis]])", b"KEYS,\x80a", b"redis", b""),
     ],
 )
-def test_read_only_globals_become_locals(text: bytes, head: bytes, libraries: bytes) -> None:
-    assert opening(text) == (head, libraries)
+def test_read_only_globals_become_locals(text: bytes, parameters: bytes, given: bytes, copied: bytes) -> None:
+    source = Source(text, True)
+    assert not source.has_dots
+    assert source.enclosed() == b"%breturn function(%b) %b%b\nend" % (
+        given and b"local %b=(...).%b;" % (given, given),
+        parameters,
+        copied and b"local %b=%b;" % (copied, copied),
+        source.respelled(),
+    )
+
+
+@pytest.mark.parametrize(
+    "use",
+    ["x = 'a'..KEYS", "return(KEYS) + 1", "KEYS[[a]]", "x = #KEYS()", "x = #KEYS^2", "local x (KEYS)()"],
+)
+def test_an_error_calls_keys_a_global(use: str) -> None:
+    assert "global 'KEYS'" in str(new_client().answer("EVAL", f"local key = KEYS[1] {use}", "0"))
+
+
+@pytest.mark.parametrize("line_break", ["\n", "\r", "\r\n", "\n\r"])
+@pytest.mark.parametrize("width", [1, 200])
+def test_comments_keep_their_lines(line_break: str, width: int) -> None:
+    body = "-- @\n  --@ end\n\nlocal--[=[@\n]]'\n]=]x --@\nreturn--@\nredis.call('NOSUCH')--@"
+    body = body.replace("@", "x" * width).replace("\n", line_break)
+    assert "on @user_script:8." in str(new_client().answer("EVAL", body, "0"))
 
 
 @pytest.mark.parametrize(
@@ -104,6 +125,13 @@ def test_read_only_globals_become_locals(text: bytes, head: bytes, libraries: by
         "string.len, redis.x = string.len(''), 1",
         "string.len--[[(]] = 7",
         "string['len'] = 7",
+        "string.len('') --\rstring.len = 7",
+        "string.len('') --[=\nstring.len = 7 --]=]",
+        "string.len('') --[==[ ]] ]=] ]==] string.len = 7",
+        "string.len('\\\\') string.len = 7 --'",
+        "string.len('\\'--') string.len = 7",
+        "string.len([[--]]) string.len = 7",
+        "string.len(1e-1) local x = 1. string.len = 7",
         "table.insert(string, 7)",
         "rawset(string, 'len', 7)",
         "local t = setmetatable({}, {__concat = function(a, b) return b end}) local s = t..string s.len = 7",

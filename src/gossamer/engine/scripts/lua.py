@@ -22,6 +22,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
 from gossamer.base.numbers import INT64_MIN
 from gossamer.base.restrictions import RESTRICTIONS
+from gossamer.engine.scripts.lua_source import Source
 from gossamer.engine.scripts.lupa_modules import load_luajit, load_lupa
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
@@ -120,13 +121,19 @@ class LuaHost:
         words = text.split(b"\0")
         return self.call(*words) if len(words) == count else None
 
-    def source(self, text: bytes, name: bytes, is_main: bool) -> object:
-        """Called before a text is compiled: False if it can be compiled as it is, else the text to compile.
-
-        Returns (False, error) for invalid source. For a script's main function it returns (text, False, prologue,
-        libraries); lua_source.opening() explains the last two.
-        """
+    def checked(self, text: bytes, name: bytes, is_main: bool) -> Source | bytes:
+        """Check a text that is about to be compiled. Returns the error if it is invalid."""
         raise NotImplementedError
+
+    def source(self, text: bytes, name: bytes, is_main: bool) -> object:
+        """checked() for calls from Lua: the text to compile, False if it is unchanged, or (False, error)."""
+        source = self.checked(text, name, is_main)
+        if isinstance(source, bytes):
+            return False, source
+        return source.respelled() if source.changes else False
+
+    def is_debugging(self) -> bool:
+        return False
 
     def may_use_signals(self) -> bool:
         """Whether the watchdog may install a signal handler: not inside another program's process."""
@@ -266,6 +273,7 @@ class LuaSandbox:
         add_library, seal = made[6], made[7]
         self.open_debugger: Any = made[8]
         self.limit_replies: Any = made[9]
+        self.compile_enclosed: Any = made[10]  # None without LuaJIT
         self.is_reply_limited: bool = False
         for name in LIBRARIES:
             add_library(name.encode(), self.runtime.compile(source_of(name), name=b"@gossamer"))
@@ -303,8 +311,16 @@ class LuaSandbox:
         """Compile a script; raises ScriptError with Lua's message."""
         if not self.has_room(len(body)):
             raise ScriptError("not enough memory")
+        source = self.host.checked(body, b"@user_script", True)
+        if isinstance(source, bytes):
+            raise ScriptError(source.decode("utf-8", "replace"))
         try:
-            made = self.compile_script(body)
+            made = None
+            # The debugger must show only the script's own lines and locals.
+            if not (source.has_dots or self.compile_enclosed is None or self.host.is_debugging()):
+                made = self.compile_enclosed(source.enclosed())
+            if made is None:
+                made = self.compile_script(source.respelled(), source.has_dots)
         except self.error_type as error:
             raise ScriptError(str(error)) from None
         if isinstance(made, tuple):
@@ -322,8 +338,11 @@ class LuaSandbox:
         """Run the code of a library, which registers functions with the host. Raises ScriptError."""
         if not self.has_room(len(body)):
             raise ScriptError("Error compiling function: not enough memory")
+        source = self.host.checked(body, b"@user_function", False)
+        if isinstance(source, bytes):
+            raise ScriptError("Error compiling function: " + source.decode("utf-8", "replace"))
         try:
-            problem = self.load_code(body)
+            problem = self.load_code(source.respelled())
         except self.error_type as error:
             raise ScriptError(f"Error registering functions: {error}") from None
         if problem is not None:

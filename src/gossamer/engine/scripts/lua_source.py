@@ -3,12 +3,14 @@
 Owns: a bare Lua 5.1 runtime that only parses (it runs nothing), and the rewriting. Must not know its callers.
 
 Invariants: whatever Lua 5.1 rejects is rejected, with its message; line numbers are preserved, because errors
-report them.
+report them; `Source` finds the same tokens as LuaJIT, or a script could get a library without its read-only proxy.
 """
 
-import re
 from typing import Any, Final, final
 
+from mypy_extensions import i64, mypyc_attr
+
+from gossamer.base.intrinsics import find_byte, same_bytes
 from gossamer.engine.scripts.lupa_modules import load_lupa
 
 _PARSE: Final = b"""
@@ -19,80 +21,100 @@ _PARSE: Final = b"""
     end
 """
 
-# A comment, a long string, a string, a name, a number, three dots, or any other character.
-_TOKEN: Final = re.compile(
-    rb"(--\[(=*)\[.*?\]\2\]|--[^\n]*)"
-    rb"|\[(=*)\[.*?\]\3\]"
-    rb"|(\"(?:\\.|[^\"\\])*\"|'(?:\\.|[^'\\])*')"
-    rb"|[A-Za-z_][A-Za-z0-9_]*|([0-9][0-9.]*(?:[eE][+-]?)?[A-Za-z0-9_]*)|\.\.\.|[^\s]",
-    re.DOTALL,
-)
+# The kinds of token. The names of _NAMES come first, and the kind of each is its index.
+_NAMES: Final = (
+    b"KEYS ARGV redis string table cjson cmsgpack math bit struct "
+    b"arg function return if do repeat for while end until else elseif and or not in then"
+).split()
+_KEYS: Final = 0
+_ARGV: Final = 1
+_LAST_GLOBAL: Final = 9  # those after ARGV are libraries
+_BITS: Final = [1 << kind for kind in range(_LAST_GLOBAL + 1)]
+_ARG: Final = 10
+_FUNCTION: Final = 11
+_RETURN: Final = 12
+_IF: Final = 13
+_DO: Final = 14
+_REPEAT: Final = 15
+_FOR: Final = 16
+_WHILE: Final = 17
+_END: Final = 18
+_UNTIL: Final = 19
+_ELSE: Final = 20
+_ELSEIF: Final = 21  # the other keywords that `(` can follow come after it
+# These are also the classes of a token's first byte.
+_NAME: Final = 32
+_NUMBER: Final = 33
+_SPACE: Final = 34
+_QUOTE: Final = 35
+_MINUS: Final = 36
+_DOT: Final = 37
+_COLON: Final = 38
+_COMMA: Final = 39
+_SEMICOLON: Final = 40
+_LENGTH: Final = 41
+_PARENTHESIS: Final = 42
+_BRACE: Final = 43
+_BRACKET: Final = 44
+_CLOSING: Final = 45
+_OTHER: Final = 46
+_ARGUMENTS_BEGIN: Final = 47  # `(` directly after a name
+
+_DOT_BYTE: Final = 46
+_MINUS_BYTE: Final = 45
+_PLUS_BYTE: Final = 43
+_EQUALS_BYTE: Final = 61
+_BACKSLASH_BYTE: Final = 92
+_BRACKET_BYTE: Final = 91
+_CLOSING_PARENTHESIS_BYTE: Final = 41
+_POWER_BYTE: Final = 94
+_EXPONENT_BYTE: Final = 101
+
 # In Lua 5.1 any other character after a backslash is literal. LuaJIT has more escapes and rejects unknown ones.
-_OTHER_ESCAPE: Final = re.compile(rb"\\[^abfnrtv\\\"'\r\n0-9]")
-_NUMBER_AND_DOTS: Final = re.compile(rb"[0-9][A-Za-z0-9_]*\.\.")  # LuaJIT lexes the dots into the number
-_ARGUMENTS: Final = b" local arg = {n = select('#', ...), ...}"
-_ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
 _KNOWN_ESCAPES: Final = b"abfnrtv\\\"'\r\n0123456789"
-_BLOCK_BEGINS: Final = frozenset((b"function", b"if", b"do", b"repeat"))
-_BLOCK_ENDS: Final = frozenset((b"end", b"until"))
-_RETURN_ENDS: Final = frozenset((b"end", b"until", b"else", b"elseif", b";"))
+_DROPPED_MIN_BYTES: Final = 128  # LuaJIT skips shorter comments faster than they can be removed
+_CALL_ENDS: Final = b")}]\"'"
+_ARGUMENTS: Final = b" local arg = {n = select('#', ...), ...}"
 
 
-# Detect globals that a script only reads. For each name, _USES matches all uses, and _READS those that read a field or
-# the length, or pass the value on. _READS excludes assignments. It also excludes calls and arithmetic, because their
-# error messages would change if the global became a local.
-_USES: Final = rb"(?<![A-Za-z0-9_.])%b(?![A-Za-z0-9_])"
-_READS: Final = (
-    rb"(?<![A-Za-z0-9_.])%b\s*(?:\[|\.\s*[A-Za-z_])|(?<=#)%b(?![A-Za-z0-9_])|(?<=[A-Za-z0-9_]\()%b(?=\))"
-)
-_WORDS: Final = (b"KEYS", b"ARGV")
-# Detect libraries that a script only calls. For each name, _OCCURRENCES matches all occurrences, and _CALLS those
-# that only call one of its functions.
-_OCCURRENCES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
-_CALLS: Final = rb"(?<![A-Za-z0-9_])%b\s*\.\s*[A-Za-z_][A-Za-z0-9_]*\s*[({\"']"
-_LIBRARIES: Final = (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
-_REPEATED: Final = re.compile(rb"\b(?:for|while|repeat|function)\b")
-# Detect definitions such as `function string.len()`, which look like a call of a library but assign to it.
-_FUNCTION: Final = re.compile(rb"\bfunction\b")
-_PLAIN_FUNCTION: Final = re.compile(rb"\bfunction\s*(?:[A-Za-z_][A-Za-z0-9_]*\s*)?\(")
-_UNNAMED: Final = (b"\x80k", b"\x80a")  # LuaJIT identifiers that no script can write
+def _byte_classes() -> bytes:
+    classes = bytearray([_OTHER]) * 256
+    for members, kind in (
+        (b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_" + bytes(range(128, 256)), _NAME),
+        (b"0123456789", _NUMBER),
+        (b" \t\n\v\f\r", _SPACE),
+        (b"\"'", _QUOTE),
+        (b"-", _MINUS),
+        (b".", _DOT),
+        (b":", _COLON),
+        (b",", _COMMA),
+        (b";", _SEMICOLON),
+        (b"#", _LENGTH),
+        (b"(", _PARENTHESIS),
+        (b"{", _BRACE),
+        (b"[", _BRACKET),
+        (b")}]", _CLOSING),
+    ):
+        for member in members:
+            classes[member] = kind
+    return bytes(classes)
 
 
-def _count(pattern: bytes, name: bytes, text: bytes) -> int:
-    """Count the pattern's matches for a name. Patterns are compiled on first use to keep startup fast."""
-    return len(re.findall(pattern.replace(b"%b", name), text))
+def _name_hash(text: bytes, start: i64, end: i64) -> i64:
+    return (i64(text[start]) * 3 + i64(text[end - 1]) * 3 + end - start) & 255
 
 
-def opening(text: bytes) -> tuple[bytes, bytes] | None:
-    """A prologue for a script's main function that speeds up access to globals, and the libraries that it needs.
+def _kinds_by_hash() -> bytes:
+    kinds = bytearray([_NAME]) * 256
+    for kind, name in enumerate(_NAMES):
+        slot = _name_hash(name, 0, len(name))
+        assert kinds[slot] == _NAME, "two names have the same hash"
+        kinds[slot] = kind
+    return bytes(kinds)
 
-    Scripts reach globals and libraries through read-only proxies, which are slow. So KEYS and ARGV become
-    parameters if the script only reads them. A library that is only used to call functions is passed in without its
-    proxy; any other library is copied to a local variable if it is read repeatedly. Returns None if the script
-    contains `...`, through which it could see the added parameters.
-    """
-    if b"..." in text:
-        return None
-    parameters: list[bytes] = []
-    for name, unnamed in zip(_WORDS, _UNNAMED, strict=True):
-        is_read = name in text and _count(_USES, name, text) == _count(_READS, name, text)
-        parameters.append(name if is_read else unnamed)
-    is_plain = len(_FUNCTION.findall(text)) == len(_PLAIN_FUNCTION.findall(text))
-    repeats = _REPEATED.search(text) is not None
-    given: list[bytes] = []
-    names: list[bytes] = []
-    for name in _LIBRARIES:
-        if name not in text:
-            continue
-        if is_plain and _count(_OCCURRENCES, name, text) == _count(_CALLS, name, text):
-            given.append(name)
-            continue
-        count = _count(_USES, name, text)
-        if count > (0 if repeats else 1) and count == _count(_READS, name, text):
-            names.append(name)
-    joined = b", ".join(names)
-    locals_of_it = b"local %b = %b " % (joined, joined) if names else b""
-    return b"(%b) %b" % (b", ".join(parameters), locals_of_it), b", ".join(given)
+
+_CLASSES: Final = _byte_classes()
+_KINDS_BY_HASH: Final = _kinds_by_hash()
 
 
 @final
@@ -109,6 +131,8 @@ class SyntaxChecker:
 
     def problem(self, text: bytes, name: bytes) -> bytes | None:
         """Lua's error message; None if the text is valid."""
+        if text.startswith(b"\x1b"):
+            return b"attempt to load byte code"
         try:
             found = self.parse(text, name)
         except self.error_type as error:
@@ -120,131 +144,336 @@ class SyntaxChecker:
         return used
 
 
-def _plain_escape(match: re.Match[bytes]) -> bytes:
-    letter: bytes = match[1]
-    return match[0] if letter in _KNOWN_ESCAPES else letter
+def _byte_at(text: bytes, at: i64) -> i64:
+    return i64(text[at]) if at < len(text) else i64(0)
 
 
-def respelled(text: bytes, is_main: bool) -> bytes:
-    """Rewrite valid Lua 5.1 source so that LuaJIT gives it the same meaning.
-
-    In a script's main function, returned calls are parenthesized: `return f(x)` is a tail call, so an error could
-    not report the line. Parentheses keep only one result, which is all that a main function returns.
-    """
-    has_escapes = _OTHER_ESCAPE.search(text) is not None
-    has_others = _NUMBER_AND_DOTS.search(text) is not None or (b"arg" in text and b"..." in text)
-    if not has_escapes and not has_others and not (is_main and b"return" in text):
-        return text
-    pieces: list[bytes] = []
-    copied = 0
-    for at, end, new in _changes(text, has_escapes, is_main):
-        pieces.append(text[copied:at])
-        pieces.append(new)
-        copied = end
-    pieces.append(text[copied:])
-    return b"".join(pieces)
+def _class_at(text: bytes, at: i64) -> i64:
+    return i64(_CLASSES[_byte_at(text, at)])
 
 
-def _changes(text: bytes, has_escapes: bool, is_main: bool) -> list[tuple[int, int, bytes]]:
-    """The replacements for text[begin:end], in order."""
-    changes: list[tuple[int, int, bytes]] = []
-    blocks: list[bytes] = []  # the keywords of the open blocks
-    functions: list[_Function] = []
-    value = _Returned()
-    before = b""
-    for match in _TOKEN.finditer(text):
-        if match[1] is not None:
-            continue
-        word: bytes = match[0]
-        quoted = match[4] is not None
-        if quoted and has_escapes:
-            plain = _ESCAPE.sub(_plain_escape, word)
-            if plain != word:
-                changes.append((match.start(), match.end(), plain))
-        if match[5] is not None and text[match.end() : match.end() + 1] == b".":
-            changes.append((match.end(), match.end(), b" "))
-        if functions:
-            functions[-1].follow(word, before, match.end())
-        before = word
-        if value.begin >= 0 and value.is_over(word, len(blocks)):
-            changes += value.brackets()
-        value.follow(word, match.end(), len(blocks))
-        if word in _BLOCK_BEGINS:
-            blocks.append(word)
-            if word == b"function":
-                functions.append(_Function())
-        elif word in _BLOCK_ENDS:
-            if blocks.pop() == b"function":
-                ended = functions.pop()
-                changes += ended.arguments()
-                if functions and ended.names_arg and not ended.takes_more:
-                    functions[-1].names_arg = True  # `arg` belongs to the outer function
-        elif word == b"return" and is_main and not functions:
-            value.start(match.end(), len(blocks))
-    if value.begin >= 0:
-        changes += value.brackets()
-    changes.sort()
-    return changes
+def _begins_arguments(kind: i64) -> bool:
+    return kind == _PARENTHESIS or kind == _BRACE or kind == _QUOTE
+
+
+def _after_spaces(text: bytes, at: i64) -> i64:
+    while _class_at(text, at) == _SPACE:
+        at += 1
+    return at
+
+
+def _after_name(text: bytes, at: i64) -> i64:
+    classes = _CLASSES
+    size: i64 = len(text)
+    while at < size and i64(classes[i64(text[at])]) <= _NUMBER:
+        at += 1
+    return at
+
+
+def _after_number(text: bytes, at: i64) -> i64:
+    while _class_at(text, at) == _NUMBER or _class_at(text, at) == _DOT:
+        at += 1
+    if _byte_at(text, at) | 32 == _EXPONENT_BYTE:
+        sign = _byte_at(text, at + 1)
+        if sign == _PLUS_BYTE or sign == _MINUS_BYTE:
+            at += 2
+    return _after_name(text, at)
+
+
+def _after_long_bracket(text: bytes, start: i64) -> i64:
+    """The end of the long string that begins at `start`, or -1 if none does."""
+    if _byte_at(text, start) != _BRACKET_BYTE:
+        return -1
+    at = start + 1
+    while _byte_at(text, at) == _EQUALS_BYTE:
+        at += 1
+    if _byte_at(text, at) != _BRACKET_BYTE:
+        return -1
+    closing = b"]" + text[start + 1 : at] + b"]"
+    return _position(text, closing, at) + len(closing)
+
+
+def _position(text: bytes, wanted: bytes, start: i64) -> i64:
+    """The next position of `wanted`, or the end of the text."""
+    found: i64 = text.find(wanted, start)
+    return found if found >= 0 else i64(len(text))
+
+
+def _kind_of_name(text: bytes, start: i64, end: i64) -> i64:
+    kind = i64(_KINDS_BY_HASH[_name_hash(text, start, end)])
+    if kind != _NAME:
+        name = _NAMES[kind]
+        if len(name) == end - start and same_bytes(text, start, name, 0, end - start):
+            return kind
+    return _NAME
 
 
 @final
+@mypyc_attr(acyclic=True)
 class _Function:
     """A function being scanned. In Lua 5.1 it has an `arg` table if it declares `...` without using it."""
 
-    def __init__(self) -> None:
-        self.body_at = -1  # where the list of parameters ends
-        self.takes_more = False  # that list ends in `...`
-        self.uses_more = False
-        self.names_arg = False
-
-    def follow(self, word: bytes, before: bytes, end: int) -> None:
-        """Scan the next token; `before` is the previous one."""
-        if self.body_at < 0:
-            self.takes_more = self.takes_more or word == b"..."
-            if word == b")":
-                self.body_at = end
-        elif word == b"...":
-            self.uses_more = True
-        elif word == b"arg" and before not in (b".", b":"):
-            self.names_arg = True
-
-    def arguments(self) -> list[tuple[int, int, bytes]]:
-        """The insertion that declares `arg`, if the function needs it."""
-        if self.takes_more and self.names_arg and not self.uses_more:
-            return [(self.body_at, self.body_at, _ARGUMENTS)]
-        return []
+    def __init__(self, outer: "_Function | None") -> None:
+        self.outer: _Function | None = outer
+        self.blocks: i64 = 0  # the open blocks within it
+        self.body_at: i64 = -1  # where the list of parameters ends
+        self.takes_more: bool = False  # that list ends in `...`
+        self.uses_more: bool = False
+        self.names_arg: bool = False
 
 
 @final
-class _Returned:
-    """The expression after a `return` in the main function, while it is being scanned."""
+@mypyc_attr(acyclic=True)
+class Source:
+    """What one pass over valid Lua 5.1 source finds. `is_main`: the text is a script's main function."""
 
-    def __init__(self) -> None:
-        self.begin = -1  # -1: not inside one
-        self.end = -1
-        self.depth = 0  # enclosing blocks
-        self.open = 0  # open brackets
-        self.is_one = True
-        self.last = b""
+    def __init__(self, text: bytes, is_main: bool) -> None:
+        self.text: bytes = text
+        self.is_main: bool = is_main
+        self.changes: list[tuple[int, int, bytes]] = []  # the replacements for text[begin:end]
+        self.function: _Function | None = None  # the innermost open one
+        # Either ends a comment. A position is kept until the scan passes it, so that no byte is searched twice.
+        self.newline_at: i64 = -1
+        self.carriage_return_at: i64 = -1
+        self.returned_at: i64 = -1  # where the single value of the main function's open `return` begins
+        self.has_dots: bool = False  # `...`
+        self.repeats: bool = False  # it has a loop or a function
+        # Sets of the globals of _NAMES, with one bit for each.
+        self.used: i64 = 0
+        self.used_again: i64 = 0
+        self.not_only_read: i64 = 0
+        self.not_only_called: i64 = 0
+        self.scan()
 
-    def start(self, at: int, depth: int) -> None:
-        self.begin, self.end, self.depth, self.open, self.is_one, self.last = at, at, depth, 0, True, b""
+    def respelled(self) -> bytes:
+        """The text, rewritten so that LuaJIT gives it the same meaning as Lua 5.1.
 
-    def is_over(self, word: bytes, depth: int) -> bool:
-        return depth == self.depth and self.open == 0 and word in _RETURN_ENDS
+        In a script's main function, returned calls are parenthesized: `return f(x)` is a tail call, so an error could
+        not report the line. Parentheses keep only one result, which is all that a main function returns.
+        """
+        return self.respelled_between([], b"") if self.changes else self.text
 
-    def follow(self, word: bytes, end: int, depth: int) -> None:
-        self.end, self.last = end, word
-        if word in (b"(", b"{", b"["):
-            self.open += 1
-        elif word in (b")", b"}", b"]"):
-            self.open -= 1
-        elif word == b"," and self.open == 0 and depth == self.depth:
-            self.is_one = False
+    def enclosed(self) -> bytes:
+        """A chunk that takes a table of the libraries, and returns a script's main function with faster globals.
 
-    def brackets(self) -> list[tuple[int, int, bytes]]:
-        """End the expression. Returns the insertions that parenthesize it, if it may be a single call."""
-        begin, end = self.begin, self.end
-        self.begin = -1
-        is_call = self.last[-1:] in (b")", b"}", b'"', b"'", b"]")
-        return [(begin, begin, b" ("), (end, end, b")")] if is_call and self.is_one else []
+        Scripts reach globals and libraries through read-only proxies, which are slow. So KEYS and ARGV become
+        parameters if the script only reads them. A library that is only used to call functions is passed in without its
+        proxy; any other library is copied to a local variable if it is read repeatedly. A script that `has_dots` must
+        not be enclosed, because it could see the added parameters.
+        """
+        read = self.used & ~self.not_only_read
+        pieces: list[bytes] = []
+        _declare_libraries(pieces, self.used & ~self.not_only_called, b"=(...).")
+        # No script can write the names of the unused parameters.
+        pieces.append(b"return function(KEYS," if read >> _KEYS & 1 else b"return function(\x80k,")
+        pieces.append(b"ARGV) " if read >> _ARGV & 1 else b"\x80a) ")
+        _declare_libraries(
+            pieces, read & self.not_only_called & (self.used if self.repeats else self.used_again), b"="
+        )
+        return self.respelled_between(pieces, b"\nend")
+
+    def respelled_between(self, pieces: list[bytes], ending: bytes) -> bytes:
+        text = self.text
+        self.changes.sort()
+        copied = 0
+        for at, end, new in self.changes:
+            pieces.append(text[copied:at])
+            pieces.append(new)
+            copied = end
+        pieces.append(text[copied:])
+        pieces.append(ending)
+        return b"".join(pieces)
+
+    def scan(self) -> None:
+        text = self.text
+        classes = _CLASSES
+        size: i64 = len(text)
+        brackets: i64 = 0  # the open ones
+        before: i64 = _OTHER  # the kind of the previous token
+        before_end: i64 = 0
+        at: i64 = 0
+        while at < size:
+            start = at
+            kind = i64(classes[i64(text[at])])
+            at += 1
+            if kind == _SPACE:
+                continue
+            if kind == _NAME:
+                at = _after_name(text, at)
+                if before != _DOT and before != _COLON:
+                    kind = _kind_of_name(text, start, at)
+                    if kind <= _LAST_GLOBAL:
+                        self.follow_global(kind, before, at)
+                    elif kind <= _ELSEIF:
+                        self.follow_keyword(kind, before_end, at)
+            elif kind == _PARENTHESIS or kind == _BRACE:
+                brackets += 1
+                if kind == _PARENTHESIS and before_end == start and (before == _NAME or before <= _ARG):
+                    kind = _ARGUMENTS_BEGIN
+            elif kind == _CLOSING:
+                brackets -= 1
+                function = self.function
+                if function is not None and function.body_at < 0:
+                    function.body_at = at
+            elif kind == _COMMA:
+                if brackets == 0 and self.function is None:
+                    self.returned_at = -1
+            elif kind == _QUOTE:
+                at = self.follow_string(start)
+            elif kind == _DOT:
+                if _byte_at(text, at) == _DOT_BYTE:
+                    kind = _OTHER
+                    at += 1
+                    if _byte_at(text, at) == _DOT_BYTE:
+                        at += 1
+                        self.follow_dots()
+            elif kind == _NUMBER:
+                at = _after_number(text, at)
+                if _byte_at(text, at) == _DOT_BYTE:  # LuaJIT would read the dots as part of the number
+                    self.changes.append((at, at, b" "))
+            elif kind == _BRACKET:
+                end = _after_long_bracket(text, start)
+                if end < 0:
+                    brackets += 1
+                else:
+                    at = end
+            elif kind == _MINUS:
+                if _byte_at(text, at) == _MINUS_BYTE:
+                    at = self.follow_comments(start)
+                    continue
+            elif kind == _SEMICOLON and brackets == 0 and self.function is None:
+                self.end_return(before_end)
+            before = kind
+            before_end = at
+        self.end_return(before_end)
+
+    def follow_comments(self, start: i64) -> i64:
+        """Skip adjacent comments. Of long ones only the line breaks are kept, so that LuaJIT has less to read."""
+        text = self.text
+        if self.carriage_return_at < start:
+            self.carriage_return_at = _position(text, b"\r", start)
+        plain_end = self.carriage_return_at  # Lua counts some pairs of "\r" and "\n" as one line break
+        end = at = start
+        while _byte_at(text, at) == _MINUS_BYTE and _byte_at(text, at + 1) == _MINUS_BYTE:
+            end = self.after_comment(at + 2)
+            at = _after_spaces(text, end)
+        if end - start >= _DROPPED_MIN_BYTES and end <= plain_end:
+            self.changes.append((start, end, b" " + b"\n" * text.count(b"\n", start, end) + b" "))
+        return at
+
+    def after_comment(self, start: i64) -> i64:
+        """The end of the comment whose `--` ends at `start`."""
+        text = self.text
+        end = _after_long_bracket(text, start)
+        if end >= 0:
+            return end
+        if self.newline_at < start:
+            self.newline_at = _position(text, b"\n", start)
+        if self.carriage_return_at < start:
+            self.carriage_return_at = _position(text, b"\r", start)
+        return min(self.newline_at, self.carriage_return_at)
+
+    def follow_string(self, start: i64) -> i64:
+        """Drop the backslash of each escape that Lua 5.1 does not know. Returns the end of the string."""
+        text = self.text
+        quote = i64(text[start])
+        at = start + 1
+        while True:
+            byte = i64(text[at])
+            at += 1
+            if byte == quote:
+                return at
+            if byte == _BACKSLASH_BYTE:
+                if find_byte(_KNOWN_ESCAPES, text[at]) < 0:
+                    self.changes.append((at - 1, at, b""))
+                at += 1
+
+    def follow_dots(self) -> None:
+        self.has_dots = True
+        function = self.function
+        if function is not None:
+            if function.body_at < 0:
+                function.takes_more = True
+            else:
+                function.uses_more = True
+
+    def follow_global(self, kind: i64, before: i64, end: i64) -> None:
+        """Classify a use of a global.
+
+        It is "read" if the script takes a field or the length, or passes it on as the only argument. A call of the
+        global itself and arithmetic do not count, because their error messages would change if it became a local.
+        It is "called" if the script calls one of its functions. `function string.len()` assigns to one instead.
+        """
+        text = self.text
+        at = _after_spaces(text, end)
+        following = _class_at(text, at)
+        is_read: bool = False
+        is_called: bool = False
+        if following == _DOT:
+            at = _after_spaces(text, at + 1)
+            is_read = _class_at(text, at) == _NAME
+            if is_read and before != _FUNCTION:
+                following = _class_at(text, _after_spaces(text, _after_name(text, at)))
+                is_called = _begins_arguments(following)
+        elif following == _BRACKET:
+            is_read = _after_long_bracket(text, at) < 0
+        elif before == _ARGUMENTS_BEGIN:
+            is_read = _byte_at(text, at) == _CLOSING_PARENTHESIS_BYTE
+        elif before == _LENGTH:
+            is_read = (
+                not _begins_arguments(following) and following != _COLON and _byte_at(text, at) != _POWER_BYTE
+            )
+        bit: i64 = _BITS[kind]
+        self.used_again |= self.used & bit
+        self.used |= bit
+        if not is_read:
+            self.not_only_read |= bit
+        if not is_called:
+            self.not_only_called |= bit
+
+    def follow_keyword(self, kind: i64, before_end: i64, end: i64) -> None:
+        function = self.function
+        if kind == _FUNCTION or _REPEAT <= kind <= _WHILE:
+            self.repeats = True
+        if kind == _FUNCTION:
+            self.function = _Function(function)
+        elif function is None:
+            if kind == _RETURN and self.is_main:
+                self.returned_at = end
+            elif kind >= _END:
+                self.end_return(before_end)
+        elif kind == _ARG:
+            function.names_arg = function.names_arg or function.body_at >= 0
+        elif _IF <= kind <= _REPEAT:
+            function.blocks += 1
+        elif kind == _END or kind == _UNTIL:
+            function.blocks -= 1
+            if function.blocks < 0:
+                self.end_function(function)
+
+    def end_function(self, function: _Function) -> None:
+        outer = self.function = function.outer
+        if not function.names_arg:
+            return
+        if not function.takes_more:
+            if outer is not None:
+                outer.names_arg = True
+        elif not function.uses_more:
+            self.changes.append((function.body_at, function.body_at, _ARGUMENTS))
+
+    def end_return(self, end: i64) -> None:
+        """Parenthesize the value of the main function's open `return`, if it may be a call."""
+        begin = self.returned_at
+        self.returned_at = -1
+        if begin >= 0 and find_byte(_CALL_ENDS, self.text[end - 1]) >= 0:
+            self.changes.append((begin, begin, b" ("))
+            self.changes.append((end, end, b")"))
+
+
+def _declare_libraries(pieces: list[bytes], members: i64, equals: bytes) -> None:
+    """Append a local variable for each library in a set of globals. `equals` precedes the name in its value."""
+    kind: i64 = _ARGV + 1
+    while members >> kind != 0:
+        if members >> kind & 1:
+            pieces.append(b"".join([b"local ", _NAMES[kind], equals, _NAMES[kind], b";"]))
+        kind += 1

@@ -43,7 +43,7 @@ from gossamer.engine.scripts.lua import (
     ScriptError,
     lua_constants,
 )
-from gossamer.engine.scripts.lua_source import SyntaxChecker, opening, respelled
+from gossamer.engine.scripts.lua_source import Source, SyntaxChecker
 from gossamer.engine.scripts.run import (
     ALLOW_OOM,
     COMPATIBLE,
@@ -182,20 +182,16 @@ class EngineLuaHost(LuaHost):
     def call(self, *arguments: object) -> object:
         return plain_value(self.command_of(arguments))
 
-    def source(self, text: bytes, name: bytes, is_main: bool) -> object:
+    def checked(self, text: bytes, name: bytes, is_main: bool) -> Source | bytes:
         try:
             problem = self.scripts.syntax_checker().problem(text, name)
-            if problem is not None:
-                return False, problem
-            spelled = respelled(text, is_main)
-            # No prologue under the debugger, which must show only the script's own lines and locals.
-            begins = opening(text) if is_main and self.scripts.debugger is None else None
-            if begins is not None:
-                return spelled, False, begins[0], begins[1]
-            return False if spelled == text else spelled
+            return Source(text, is_main) if problem is None else problem
         except Exception as bug:
             self.scripts.backends.log.bug("compiling a script", bug)
-            return False, b"internal error"
+            return b"internal error"
+
+    def is_debugging(self) -> bool:
+        return self.scripts.debugger is not None
 
     def double_text(self, number: object) -> bytes:
         assert isinstance(number, (int, float))

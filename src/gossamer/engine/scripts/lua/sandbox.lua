@@ -189,29 +189,18 @@ function sandbox.xpcall(...)
   end)
 end
 
--- Compile a script's main function with KEYS and ARGV as parameters, and with direct references to the libraries
--- that the host found it only calls. Returns nil if that exceeds Lua's limit on locals.
-local function main_function(text, name, head, libraries)
-  local tables, count = {}, 0
-  for library in gmatch(libraries, "%a+") do
-    count = count + 1
-    tables[count] = proxied[sandbox[library]]
+-- Compile text that the host has checked with Lua 5.1 and rewritten for LuaJIT.
+local function compile_checked(text, name)
+  local made, problem = loadstring(text, name)
+  if made then
+    setfenv(made, globals)
+    no_machine_code(made, true)
   end
-  local given = count > 0 and "local " .. libraries .. " = ... " or ""
-  local maker = loadstring(given .. "return function" .. head .. text .. "\nend", name)
-  if maker then
-    setfenv(maker, globals)
-    no_machine_code(maker, true)
-    return maker(unpack(tables, 1, count))
-  end
+  return made, problem
 end
 
--- The host checks the source with Lua 5.1 and returns the text for LuaJIT to compile, or false if unchanged. A main
--- function is called with KEYS and ARGV.
+-- The host returns the text to compile, or false if it is unchanged.
 local function compile(text, name, is_main)
-  if byte(text, 1) == 27 then
-    return nil, "attempt to load byte code"
-  end
   -- The parser reads a chunk name up to a NUL and keeps no reference to it: `name` protects it from the garbage
   -- collector.
   local zero = find(name, "\0", 1, true)
@@ -219,25 +208,11 @@ local function compile(text, name, is_main)
     name = sub(name, 1, zero - 1)
   end
   keep_reserve(#text)
-  local respelled, problem, head, libraries = host_source(text, name, is_main or false)
+  local respelled, problem = host_source(text, name, is_main or false)
   if problem then
     return nil, problem
   end
-  local made = is_luajit and head and main_function(respelled, name, head, libraries)
-  if made then
-    return made
-  end
-  made, problem = loadstring(respelled or text, name)
-  if made then
-    setfenv(made, globals)
-    no_machine_code(made, true)
-    if is_main and find(text, "...", 1, true) then
-      return function()
-        return made()
-      end
-    end
-  end
-  return made, problem
+  return compile_checked(respelled or text, name)
 end
 
 function sandbox.loadstring(text, name)
@@ -835,11 +810,11 @@ if server.SERVER_NAME then
   loading.server = loading.redis
 end
 
--- Run a library's code, which registers its functions. Returns nil, or "compile" or "run" and the error.
+-- Run a library's checked code, which registers its functions. Returns nil, or "compile" or "run" and the error.
 local function load_library(body)
   is_ended = false
   bounds.begin()
-  local chunk, problem = compile(body, "@user_function")
+  local chunk, problem = compile_checked(body, "@user_function")
   if not chunk then
     return "compile", problem
   end
@@ -859,14 +834,27 @@ local function load_library(body)
   return nil
 end
 
--- Compile a script body into a function, or return nil and the error.
-local function compile_script(body)
-  local made, problem = compile(body, "@user_script", true)
+-- Compile a script's checked text into a function, or return nil and the error. The function is called with KEYS and
+-- ARGV, which `...` must not show.
+local function compile_script(text, has_dots)
+  local made, problem = compile_checked(text, "@user_script")
   keep_reserve()
-  if made then
-    return made
+  if not made then
+    return nil, problem
+  elseif has_dots then
+    return function()
+      return made()
+    end
   end
-  return nil, problem
+  return made
+end
+
+-- The same for the text of Source.enclosed(). Returns nil if its additions exceed one of Lua's limits.
+local libraries = {} -- by name, without their proxies
+local function compile_enclosed(text)
+  local maker = compile_checked(text, "@user_script")
+  keep_reserve()
+  return maker and maker(libraries)
 end
 
 -- Start a debugger session (its chunk and its host callbacks) in place of the watchdog, or end it.
@@ -886,8 +874,11 @@ local function add_library(name, chunk)
   sandbox[name] = protect(chunk(bounds.ordered, bounds.worked, codecs or {}, protect, release_has))
 end
 
--- Final step: empty the runtime's real globals, which no script should ever see.
+-- Final step: list the libraries, and empty the runtime's real globals, which no script should ever see.
 local function seal()
+  for name, value in next, sandbox do
+    libraries[name] = value ~= globals and proxied[value] or nil
+  end
   local everything = _G
   for name in next, copy(everything) do
     rawset(everything, name, nil)
@@ -895,4 +886,4 @@ local function seal()
 end
 
 return run_script_with, run_function_with, number_of, compile_script, load_library, watch, add_library, seal, open_debugger,
-  limit_replies
+  limit_replies, is_luajit and compile_enclosed or nil
