@@ -215,6 +215,7 @@ FAST_MODULES: Final = (
     "gossamer.engine.scripts.function_commands",
     "gossamer.engine.scripts.functions",
     "gossamer.engine.scripts.lua",
+    "gossamer.engine.scripts.lua_source",
     "gossamer.engine.clients.pubsub",
     "gossamer.engine.dispatch.request_flags",
     "gossamer.engine.dispatch.snapshot_waits",
