@@ -60,8 +60,14 @@ class LoadFailed(RuntimeError):
     """The server sent an error reply, or closed a connection."""
 
 
+def argument(words: str) -> str:
+    """Text with spaces and line breaks, which stays one argument of a request."""
+    return words.replace(" ", "\x1e").replace("\n", "\x1f")
+
+
 def encoded(requests: Sequence[str]) -> bytes:
-    return b"".join(request_bytes(request.encode().split()) for request in requests)
+    whole = b"".join(request_bytes(request.encode().split()) for request in requests)
+    return whole.replace(b"\x1e", b" ").replace(b"\x1f", b"\n")
 
 
 def drive(
