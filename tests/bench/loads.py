@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from bench.commands.scripts import SCRIPTS
-from bench.generator import AGAIN, CLIENT, NUMBER, ROUND, SERIAL, SKEWED, UNIFORM, text
+from bench.generator import AGAIN, CLIENT, NUMBER, ROUND, SERIAL, SKEWED, UNIFORM, argument, text
 
 ANY, HOT, EACH, SAME, OWN = (f"application:{mark}" for mark in (UNIFORM, SKEWED, SERIAL, AGAIN, CLIENT))
 SESSION = f"user 184467 created 1766650000 ip 203.0.113.57 csrf {text(32)} agent {text(110)} cart {text(180)}"
@@ -16,6 +16,11 @@ JOB = (
     f"status queued origin default timeout 180 created_at {text(27)} description {text(70)} data {text(600)}"
 )
 COUNTERS = " ".join(f"counter:{number} {1000 * number}" for number in range(20))
+
+SCRIPT_OF_2_KB = "".join(
+    f"if ARGV[9] == '{name}' then {SCRIPTS[name]} end\n" for name in ("token_bucket", "add_job", "start_job")
+)
+COMMENTS = "-- The next step moves the job from one list to another, and records an event.\n" * 400
 
 
 @dataclass(frozen=True)
@@ -158,6 +163,15 @@ def script(name: str, arguments: str) -> str:
     return f"EVALSHA {hashlib.sha1(SCRIPTS[name].encode()).hexdigest()} 1 {arguments}"
 
 
+def new_script(source: str) -> list[str]:
+    return ["SCRIPT LOAD " + argument(f"-- {ROUND}{NUMBER}\n{source}")]
+
+
+def new_library(source: str) -> list[str]:
+    code = f"#!lua name=new\n-- {NUMBER}\nredis.register_function('run', function(KEYS, ARGV) {source} end)"
+    return [f"FUNCTION LOAD REPLACE {argument(code)}"]
+
+
 def groups(count: int) -> list[str]:
     calls = (f"redis.call('XGROUP','CREATE',KEYS[1],'group:{n}','$','MKSTREAM')" for n in range(count))
     return [f"EVAL {';'.join(calls)} 1 {EACH}"]
@@ -229,6 +243,16 @@ FURTHER_LOADS = (
         [f"SET {OWN} {text(32)} NX PX 30000", script("release_lock", f"{OWN} {text(32)}")],
     ),
     Load("script: one line", [f"EVAL return(redis.call('GET',KEYS[1])) 1 {ANY}"], strings(100), 100_000),
+    Load("new script: one line", new_script(SCRIPTS["read_key"]), clients=2),
+    Load("new script: token bucket", new_script(SCRIPTS["token_bucket"]), clients=2),
+    Load("new script: 2 KB", new_script(SCRIPT_OF_2_KB), clients=2),
+    Load(
+        "new script: 32 KB, mostly comments",
+        # No server evicts the scripts of SCRIPT LOAD, and these would fill the memory.
+        ["SCRIPT FLUSH SYNC", *new_script(COMMENTS + SCRIPTS["token_bucket"]) * 900],
+        clients=2,
+    ),
+    Load("new function library: 2 KB", new_library(SCRIPT_OF_2_KB), clients=2),
     Load("GET, a connection for each request", [f"GET {ANY}"], strings(100), 100_000, reconnect=True),
     Load("SET 100 KB", strings(100_000, ANY), strings(100_000), 2000),
     Load(
