@@ -1,11 +1,23 @@
 """Objects imported on first use, so that a server pays only for the built-in modules that it uses."""
 
+from collections.abc import Callable
 from importlib import import_module
-from typing import Any, final
+from typing import Any, Final, final
 
 from gossamer.base.errors import MissingExtra
 from gossamer.base.extras import EXTRAS, install_command
 from gossamer.base.restrictions import RESTRICTIONS
+
+# Takes a large library (module names, separated by spaces; may be empty) and the seconds for which it may block.
+# It starts the import in the background, and returns True while that lasts. The caller must then ask again later.
+AwaitsLibrary = Callable[[str, float], bool]
+# For a caller that asks again at once: compiled code lets another thread run only while it blocks.
+IMPORT_TURN_S: Final = 0.001
+
+
+def awaits_no_library(library: str, wait_s: float) -> bool:
+    """The AwaitsLibrary of a process in which code imports a library when it needs it."""
+    return False
 
 
 @final

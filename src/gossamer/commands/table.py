@@ -17,6 +17,8 @@ Handler = Callable[[Any, list[bytes]], None]
 # Finds the positions of keys, and what is done to each, where no KeySpec can describe them
 # (key_positions.py).
 KeyFinder = Callable[[list[bytes]], list[tuple[int, tuple[str, ...]]]]
+# Names the large library that a request needs, if any (see AwaitsLibrary in base/lazy.py).
+LibraryFinder = Callable[[list[bytes]], str]
 
 # Flags in the order in which COMMAND prints them.
 FLAG_NAMES: Final = (
@@ -144,6 +146,7 @@ class Command:
         self.newer = newer
         self.module: bytes = b"" if declared is None else declared.module  # the built-in module it belongs to
         self.needs_replica_support: bool = False  # a replica that may lack this command has connected
+        self.library_finder: LibraryFinder | None = None if declared is None else declared.library_finder
         self.declared_subcommands = subcommands  # for all releases; `subcommands` holds those in use
         self.subcommands: dict[bytes, Command] = {}
         for sub in subcommands:

@@ -574,6 +574,7 @@ class Engine(Resumer):
         if (
             (client.flags != 0 and not self.is_only_acl_restricted(client, command, argv))
             or command.needs_replica_support
+            or command.library_finder is not None
             or (self.server_flags.bits != 0 and not self.is_only_memory_limited(client, command))
             or (self.guard.is_on and self.snapshot_waits.must_wait(client, command, argv))
         ):

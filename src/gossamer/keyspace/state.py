@@ -11,6 +11,7 @@ from mypy_extensions import i64
 
 from gossamer.base.clock import Clock, no_delay
 from gossamer.base.compat import Compat
+from gossamer.base.lazy import AwaitsLibrary, awaits_no_library
 from gossamer.base.limits import POLICY_LFU, POLICY_WEIGHTED, Limits
 from gossamer.base.rng import Random64
 from gossamer.keyspace.change_guard import ChangeGuard
@@ -59,6 +60,7 @@ class KeyspaceState:
         self.guard: ChangeGuard = ChangeGuard(self.lazyfree)
         # Gives a library's vector room without copying it; see Heap.reserve() in server/process/heap.py.
         self.reserve_vector: Callable[[int, int, int, int], None] | None = None
+        self.awaits_library: AwaitsLibrary = awaits_no_library
         self.dirty: i64 = 0  # changes since the last save
         self.forgotten_changes: i64 = 0  # taken out of `dirty` so far
         self.forgotten_times: i64 = 0  # keeps version() from repeating after a load

@@ -2,7 +2,7 @@
 
 Owns the client that runs the stream, the applied and forwarded offsets, and the offset that is durable in the AOF.
 Must not know how the stream arrives: `primary_link.py` calls apply() and end(). A write waits for a forkless snapshot
-as a client's would, and the rest of the stream behind it.
+or a library as a client's would, and the rest of the stream behind it.
 
 Invariants: what was applied enters the backlog byte for byte, in whole commands and transactions; `offset()` is never
 inside a command or transaction, nor past a write that failed; a stream that ends leaves nothing half applied, and
@@ -52,7 +52,7 @@ class IncomingStream:
         self.database: i64 = 0  # selected when the last link ended
         self.parser: RequestParser = stream_parser(engine)
         self.raw: list[bytes] = []  # stream bytes since `forwarded`
-        self.waiting: list[bytes] | None = None  # the next command, if it waits for a snapshot
+        self.waiting: list[bytes] | None = None  # the next command, if it waits for a snapshot or a library
         self.fed_bytes: i64 = 0  # bytes fed to the parser since the stream began
         self.forwarded: i64 = 0  # how many of fed_bytes are in the backlog
         self.applied: i64 = 0  # how many of fed_bytes are applied, in whole transactions
@@ -176,6 +176,11 @@ class IncomingStream:
                 if engine.snapshot_waits.must_wait(client, command, argv):
                     self.waiting = argv
                     return None
+        if argv is not None:
+            library = engine.commands.library_of_write(argv)
+            if len(library) > 0 and engine.state.awaits_library(library, 0.0):
+                self.waiting = argv
+                return None
         return argv
 
     def forward(self) -> None:

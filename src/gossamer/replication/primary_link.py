@@ -633,7 +633,7 @@ class PrimaryLink:
                 self.backend.add_timer(RETRY_MS, self.retry_waiting)
 
     def retry_waiting(self) -> int:
-        """Timer callback while the stream waits for a snapshot. The primary's silence is then not its fault."""
+        """Timer callback while the stream waits. The primary's silence is then not its fault."""
         if self.incoming.is_waiting():
             self.last_received_us = self.engine.loop_state.now_us
             try:

@@ -21,6 +21,7 @@ from gossamer.engine.commands.server import may_shut_down_safely
 from gossamer.persistence.snapshot import temporary_name
 from gossamer.server.config_backend import FileSystemBackend, embedded_directory
 from gossamer.server.host import Host
+from gossamer.server.library_waits import LibraryWaits
 from gossamer.server.log import Log
 from gossamer.server.network.listener import ListenError
 from gossamer.server.process.huge_pages import avoid_huge_pages
@@ -154,6 +155,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         release_start_code()
     server.memory.record_startup(resident_bytes())
     server.allocator.own_process(server.loop.add_timer)
+    server.engine.state.awaits_library = LibraryWaits(server.engine.waits, server.loop.add_timer).is_pending
     log.server_started()
     server.processes.title = ProcessTitle(config)
     server.processes.title.begin()

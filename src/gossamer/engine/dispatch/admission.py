@@ -3,9 +3,9 @@
 Owns the order of the checks, which matches Redis. The conditions are the server flags (`server_flags.py`) and the
 client flags (`client.py`); if no flag is set, admission is skipped.
 
-Admission returns a verdict, and the engine acts on it. It has only four side effects: it evicts keys when needed,
-it ends a pause that is over, it has a running snapshot save a write's keys, and it clears a client's ASKING flag
-once a command has used it.
+Admission returns a verdict, and the engine acts on it. It has only five side effects: it evicts keys when needed,
+it ends a pause that is over, it has a running snapshot save a write's keys, it starts the import of a library, and it
+clears a client's ASKING flag once a command has used it.
 
 Invariant: no server state rejects a command from the primary, because the replication offset advances whatever the
 reply is. A replicated command that cannot run now is held back before it reaches the engine.
@@ -65,7 +65,7 @@ from gossamer.engine.server_flags import (
     SERVER_WRITE_PROTECTED,
     ServerFlags,
 )
-from gossamer.engine.waits.reasons import CONGESTION, PAUSE, PRIMARY, QUORUM, SNAPSHOT, STARTED
+from gossamer.engine.waits.reasons import CONGESTION, LIBRARY, PAUSE, PRIMARY, QUORUM, SNAPSHOT, STARTED
 from gossamer.resp.errors import (
     GUARDED,
     OUT_OF_MEMORY,
@@ -188,6 +188,9 @@ class Admission:
                 delay = self.delay(client, command, argv, self.server_flags.bits & SERVER_PAUSED != 0)
                 if delay is not None:
                     return delay
+            finder = command.library_finder
+            if finder is not None and client.db.state.awaits_library(finder(argv), 0.0):
+                return LIBRARY.name  # even before it is queued, because EXEC cannot wait between its commands
             if (
                 client.queued is not None
                 and client.limits.compat.refuses_idle_unsubscribe

@@ -11,6 +11,7 @@ from gossamer.base.compat import Compat
 from gossamer.commands.table import Command, build_table
 from gossamer.resp.batches import name_hash
 
+LIBRARY_WORDS_MIN: Final = 5  # no shorter request creates a vector set or a field of an index
 RECENT_NAMES: Final = 128
 SPELLINGS_MAX: Final = 4096
 
@@ -51,6 +52,12 @@ class CommandTable:
         self.recent_names[cache_index] = name
         self.recent[cache_index] = command
         return command
+
+    def library_of_write(self, argv: list[bytes]) -> str:
+        """The large library that a replayed write may be the first to need; empty if there is none."""
+        command = self.find(argv) if len(argv) >= LIBRARY_WORDS_MIN else None
+        finder = None if command is None else command.library_finder
+        return "" if finder is None else finder(argv)
 
     def find_subcommand(self, container: Command, name: bytes) -> Command | None:
         command = container.subcommands.get(name.lower())
