@@ -291,13 +291,18 @@ class Trial:
     def graph(self) -> None:
         count = max(3000, int(min(self.gigabytes, 1) * 20_000))
         options = "TYPE FLOAT32 DIM 768 DISTANCE_METRIC COSINE EF_CONSTRUCTION 32"
-        self.call(*f"FT.CREATE graph PREFIX 1 vector: SCHEMA v VECTOR HNSW 8 {options}".split())
 
         def add(vectors: int) -> None:
             self.send([f"HSET vector:{SERIAL} v {UNIFORM * 256}"], vectors, vectors, pipeline=4)
             wait_for(lambda: not self.figure("everything", "search_vectors_backlog"))
 
-        add(2500)  # the first graph imports faiss
+        with self.watching(
+            "the first vector field, HNSW graph and vector set"
+        ):  # which import NumPy and faiss
+            self.call(*f"FT.CREATE graph PREFIX 1 vector: SCHEMA v VECTOR HNSW 8 {options}".split())
+            add(2500)
+            self.call("FT.SEARCH", "graph", "*=>[KNN 3 @v $q]", "PARAMS", 2, "q", "0123" * 768, "DIALECT", 2)
+            self.call(*"VADD set VALUES 2 1 2 element".split())
         with self.watching(f"adding {count:,} vectors to an HNSW index, and dropping it", self.settling_s):
             add(count)
             self.call("FT.DROPINDEX", "graph")

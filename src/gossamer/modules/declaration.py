@@ -3,7 +3,7 @@
 from typing import Any, Final, final
 
 from gossamer.base.lazy import Lazy
-from gossamer.commands.table import Command, Handler, KeyFinder, KeySpec
+from gossamer.commands.table import Command, Handler, KeyFinder, KeySpec, LibraryFinder
 from gossamer.datatypes.module_values import AuxType, DataType, StoredType
 from gossamer.rdb.types.modules import module_type_id
 
@@ -62,6 +62,7 @@ def command(
     key_finder: KeyFinder | None = None,
     tips: tuple[bytes, ...] = (),
     in_cluster: str = "",
+    library_finder: LibraryFinder | None = None,
 ) -> ModuleCommand:
     """`handler` is `file:function` within the module's package; the rest is as for Command.
 
@@ -71,6 +72,7 @@ def command(
     declared = Command(
         name.lower().encode(), None, arity, flags + " module", categories, keys, tips, (), key_finder
     )
+    declared.library_finder = library_finder
     return ModuleCommand(declared, handler, syntax, summary, in_cluster)
 
 

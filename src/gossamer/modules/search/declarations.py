@@ -40,13 +40,22 @@ _ACROSS_SHARDS = {
 }
 
 
+def _library_of_fields(argv: list[bytes]) -> str:
+    """Judged without parsing. A wrong answer costs only time or memory. Shapely imports NumPy."""
+    words = b" ".join(argv).upper().partition(b" SCHEMA ")[2] + b" "
+    if b" GEOSHAPE " in words:
+        return "shapely"
+    return "numpy" if b" VECTOR FLAT " in words or b" VECTOR HNSW " in words else ""
+
+
 def _keyless(
     name: str, handler: str, arity: int, flags: str, syntax: str, summary: str, categories: str = "search"
 ) -> ModuleCommand:
     across = "changing:define" if flags.startswith("write") else _ACROSS_SHARDS.get(name)
     in_cluster = f"shards.{across}" if across else ""
+    finder = _library_of_fields if handler in ("management:create", "management:alter") else None
     return command(
-        "ft." + name, handler, arity, flags, categories, (), syntax, summary, in_cluster=in_cluster
+        "ft." + name, handler, arity, flags, categories, (), syntax, summary, None, (), in_cluster, finder
     )
 
 

@@ -13,6 +13,7 @@ from gossamer.base.errors import CommandError, ProtocolError
 from gossamer.engine.client import CLIENT_NO_DATA_ACCESS, Client
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.interfaces import ShardBackend
+from gossamer.engine.waits.reasons import LIBRARY
 from gossamer.modules.shards.coverage import Share
 from gossamer.modules.shards.definitions import Entries
 from gossamer.modules.shards.encoding import TOO_LARGE, decode, encode, encode_within
@@ -126,6 +127,11 @@ class Shards(ShardBackend):
         is_old = not isinstance(decoded, dict)
         asked: Request = new_request(decoded) if is_old else decoded
         client.propagate_nothing()
+        # The definition of every VECTOR field has this option.
+        if asked.get("operation") == b"merge" and request.find(b"DISTANCE_METRIC") >= 0:
+            if not client.deny_blocking and self.engine.state.awaits_library("numpy", 0.0):
+                client.wait_for(LIBRARY, 0)
+                return
         # With `durability quorum`, the answer waits for a commit.
         client.set_flag(CLIENT_NO_DATA_ACCESS, False)
         if client.link_command is None:

@@ -5,11 +5,16 @@ from typing import Final
 from gossamer.modules.declaration import READ_KEY, WRITE_KEY, DataType, Module, ModuleCommand, command
 
 VECTOR_SET: Final = DataType(b"vectorset", 0, "storage:VectorSetCodec")
+VECTOR_SET.library = "numpy hashlib json"
+
+
+def _library(argv: list[bytes]) -> str:
+    return VECTOR_SET.library
 
 
 def _command(name: str, arity: int, flags: str, syntax: str, summary: str) -> ModuleCommand:
     keys = WRITE_KEY if "write" in flags else READ_KEY
-    return command(name, f"commands:{name}", arity, flags, "", keys, syntax, summary)
+    return command(name, f"commands:{name}", arity, flags, "", keys, syntax, summary, library_finder=_library)
 
 
 _COMMANDS: Final = (

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from gossamer.base.errors import CommandError
+from gossamer.base.lazy import IMPORT_TURN_S
 from gossamer.modules.search.vectors.copies import SharedVectors
 from gossamer.modules.search.vectors.options import SearchWidth, VectorOptions
 from gossamer.modules.search.vectors.space import Array, Space
@@ -106,7 +107,8 @@ class VectorIndex:
         if not waiting:
             return False
         if not self.graph and waiting >= GRAPH_MINIMUM:
-            self.start_graph()
+            if not (state and state.awaits_library("faiss", IMPORT_TURN_S)):
+                self.start_graph()
             return True
         # New vectors go first, since every query scans them, but steady writes must not hold up a rebuild
         # forever.
