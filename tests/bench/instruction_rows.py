@@ -15,7 +15,8 @@ from gossamer.resp.requests import request_bytes
 
 SCALE = 200  # a load has this many times fewer keys, and as much less memory
 FEWEST_KEYS = 10
-LOAD_REQUESTS = 1000
+LOAD_REQUESTS = 480
+LOAD_BYTES = 200_000  # a load with long requests sends fewer
 COMMAND_PASSES = 32  # through a row's requests, each with other members
 
 
@@ -57,7 +58,8 @@ def each_encoded(*requests: str) -> tuple[bytes, ...]:
 
 
 def load_row(load: Load, pipeline: int) -> Row:
-    clients = load.clients // 5
+    clients = max(1, load.clients // 5)
+    count = min(LOAD_REQUESTS, LOAD_BYTES // len(load.requests[-1]))
     return Row(
         f"{load.name}, pipeline {pipeline}",
         each_encoded(*load.requests),
@@ -67,7 +69,7 @@ def load_row(load: Load, pipeline: int) -> Row:
         system=System(load.directives, has_tls=load.tls),
         clients=clients,
         pipeline=pipeline,
-        rounds=max(1, LOAD_REQUESTS // (clients * pipeline)),
+        rounds=max(1, count // (clients * pipeline)),
         reconnect=load.reconnect,
         subscribers=load.subscribers,
     )

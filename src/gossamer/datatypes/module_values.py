@@ -24,7 +24,6 @@ class StoredType:
         self.codec_class: Lazy = Lazy(codec)
         self.state_class: Lazy = Lazy(state)  # the import path is empty for a type without state
         self.module: bytes = b""
-        self.library: str = ""  # a large one that the codec imports
         self.type_id: int = 0
         self.loaded_codec: Any = None
 

@@ -86,10 +86,6 @@ class AuxCodec:
     def write(self, writer: FieldWriter, content: Any, when: int) -> None:
         raise NotImplementedError
 
-    def library(self, content: Any) -> str:
-        """The large library that the content needs, which a server imports in the background; empty if none."""
-        return ""
-
     def check_libraries(self, content: Any) -> None:
         """Raise MissingExtra if the content needs a library that is not installed.
 

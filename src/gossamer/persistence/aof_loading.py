@@ -20,7 +20,6 @@ from mypy_extensions import i64
 from gossamer.base.disk import Disk, InputFile
 from gossamer.base.errors import CommandError, CorruptError, GossamerError
 from gossamer.base.event_log import EventLog
-from gossamer.base.lazy import IMPORT_TURN_S
 from gossamer.commands.table import Command
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
@@ -234,7 +233,6 @@ class AofLoading:
         self.scanner: AofScanner = AofScanner()
         self.client: AofClient | None = None
         self.file_since_us: i64 = 0
-        self.is_waiting: bool = False  # the scanner's command waits for a library
         # The whole load
         self.since_us: i64 = 0
         self.has_started: bool = False
@@ -287,10 +285,6 @@ class AofLoading:
                 ):
                     break
                 self.advance(stop)
-                if self.is_waiting or (
-                    self.snapshot is not None and self.snapshot.reader.postponed is not None
-                ):
-                    break
         finally:
             engine.effects.feeds = feeds
             engine.backends.snapshots = snapshots
@@ -442,14 +436,8 @@ class AofLoading:
         self.engine.loop_state.running = client.client
         limits = self.engine.limits
         while scanner.end_offset < stop:
-            kind: i64 = i64(COMMAND) if self.is_waiting else scanner.next()
+            kind = scanner.next()
             if kind == COMMAND:
-                library = self.engine.commands.library_of_write(scanner.argv)
-                self.is_waiting = len(library) > 0 and self.engine.state.awaits_library(
-                    library, IMPORT_TURN_S
-                )
-                if self.is_waiting:
-                    break
                 client.run_command(scanner.argv, scanner.unit_start >= 0, scanner.offset)
                 self.commands_after_history += 1
                 if scanner.end_offset > self.batches.batch_end:

@@ -154,7 +154,6 @@ class SnapshotLoading:
             now_ms,
             limits.builtin_modules != 0,
             limits.rdb_load_allow_loss != 0,
-            keyspace.state.awaits_library,
         )
         deep = limits.sanitize_dump_payload == SANITIZE_ALWAYS
         self.source: Input = Input(b"", file.read, int(self.known_bytes), deep)

@@ -9,7 +9,6 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CorruptError, MissingExtra, UnsupportedError
-from gossamer.base.lazy import IMPORT_TURN_S, AwaitsLibrary, awaits_no_library
 from gossamer.datatypes.field_expiry import remove_due
 from gossamer.datatypes.module_values import AuxType, stored_types
 from gossamer.datatypes.timed_values import TimedValue
@@ -21,7 +20,6 @@ from gossamer.rdb.types.modules import (
     aux_records,
     is_empty_aux,
     is_other_version,
-    library_of,
     read_module,
     read_module_value,
 )
@@ -97,10 +95,7 @@ class Loader(Visitor):
         now_ms: int,
         has_modules: bool = True,
         allows_loss: bool = False,
-        awaits_library: AwaitsLibrary = awaits_no_library,
     ) -> None:
-        self.awaits_library: AwaitsLibrary = awaits_library
-        self.library: str = ""  # the one for which a module's record waits
         self.allows_loss: bool = allows_loss
         self.losses: dict[str, tuple[int, bytes]] = {}  # by kind of loss: key count and first key
         self.has_modules: bool = has_modules
@@ -132,11 +127,6 @@ class Loader(Visitor):
 
     def on_function(self, code: bytes) -> None:
         self.target.add_function(code)
-
-    def is_ready_for(self, module_type: bytes, data: bytes) -> bool:
-        library = self.library or (library_of(module_type, data) if self.has_modules else "")
-        self.library = library if library and self.awaits_library(library, IMPORT_TURN_S) else ""
-        return not self.library
 
     def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
         version = Input(source.data).unsigned() & 1023

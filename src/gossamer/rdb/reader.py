@@ -78,13 +78,6 @@ class KeyAttributes:
         self.offset: i64 = 0  # offset of the type byte
         self.size_bytes: i64 = 0  # size of type, key and value in the file
 
-    def clear(self) -> None:
-        """Reset the attributes that a key may lack."""
-        self.expire_at_ms = NO_EXPIRE
-        self.idle_seconds = -1
-        self.frequency = -1
-        self.is_protected = False
-
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Visitor:
@@ -107,10 +100,6 @@ class Visitor:
 
     def on_function(self, code: bytes) -> None:
         """A function library."""
-
-    def is_ready_for(self, module_type: bytes, data: bytes) -> bool:
-        """Asked before a module's value or auxiliary data is passed on. If not, `advance` returns, and asks again."""
-        return True
 
     def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
         """A module value, after on_module_key(). `source` has its bytes, for `read_module_value`."""
@@ -166,8 +155,6 @@ class Reader:
         self.is_valkey: bool = False
         self.attributes: KeyAttributes = KeyAttributes()
         self.raw_handler: RawValueHandler | None = raw_handler
-        # A module's record that has been read, but not passed on: its key (None for auxiliary data), type and bytes.
-        self.postponed: tuple[bytes | None, bytes, bytes] | None = None
         self.frame: Frame | None = (
             None  # set for a compressed file; offsets count decompressed bytes until it ends
         )
@@ -191,10 +178,7 @@ class Reader:
         return self.source.offset() if frame is None else frame.stored.offset()
 
     def advance(self, limit_bytes: i64) -> bool:
-        """Read at least that many more bytes, unless the visitor is not ready; True when the file is complete."""
-        postponed = self.postponed
-        if postponed is not None and not self._pass_on_module(postponed[0], postponed[1], postponed[2]):
-            return False
+        """Read at least that many more bytes; True when the file is complete."""
         source = self.source
         attributes = self.attributes
         raw_handler = self.raw_handler
@@ -212,8 +196,6 @@ class Reader:
                     self.visitor.on_end()
                     return True
                 self._read_opcode(code)
-                if self.postponed is not None:
-                    return False
                 continue
             attributes.offset = source.offset() - 1
             if code >= TYPE_HASH_LISTPACK_EX_PRE_GA:
@@ -226,35 +208,21 @@ class Reader:
                 )
             elif code == TYPE_MODULE_2:
                 module_type, data = copy_module(source)
-                if not self._pass_on_module(key, module_type, data):
-                    return False
+                attributes.size_bytes = source.offset() - attributes.offset
+                self.visitor.on_module_key(key, module_type, attributes)
+                value_source = Input(data)
+                value_source.origin = source.offset() - len(data)
+                value_source.total = source.offset()
+                self.visitor.on_module_value(key, value_source, attributes)
             else:
                 value = self.decoder.read(source, code)
                 attributes.size_bytes = source.offset() - attributes.offset
                 self.visitor.on_key(key, value, attributes)
-            attributes.clear()
+            attributes.expire_at_ms = NO_EXPIRE
+            attributes.idle_seconds = -1
+            attributes.frequency = -1
+            attributes.is_protected = False
         return False
-
-    def _pass_on_module(self, key: bytes | None, module_type: bytes, data: bytes) -> bool:
-        """Pass on the module's record that was read last; False if it is postponed."""
-        if not self.visitor.is_ready_for(module_type, data):
-            self.postponed = (key, module_type, data)
-            return False
-        self.postponed = None
-        if key is None:
-            self.visitor.on_module_aux(module_type)
-            self.visitor.on_module_aux_data(module_type, data)
-            return True
-        end = self.source.offset()
-        attributes = self.attributes
-        attributes.size_bytes = end - attributes.offset
-        self.visitor.on_module_key(key, module_type, attributes)
-        value_source = Input(data)
-        value_source.origin = end - len(data)
-        value_source.total = end
-        self.visitor.on_module_value(key, value_source, attributes)
-        attributes.clear()
-        return True
 
     def _not_read(self, what: str) -> NewerVersionError:
         reason = f"The snapshot has {what}, which this release of Gossamer does not read"
@@ -327,7 +295,8 @@ class Reader:
             self.visitor.on_function(read_function(source, code))
         elif code == OPCODE_MODULE_AUX:
             module_type, data = copy_module(source)
-            self._pass_on_module(None, module_type, data)
+            self.visitor.on_module_aux(module_type)
+            self.visitor.on_module_aux_data(module_type, data)
         elif code == OPCODE_SLOT_INFO:
             slot = source.length()
             keys = source.length()

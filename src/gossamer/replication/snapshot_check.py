@@ -54,7 +54,6 @@ class SnapshotCheck:
             KEEP_EXPIRED,
             engine.limits.builtin_modules != 0,
             engine.limits.rdb_load_allow_loss != 0,
-            engine.state.awaits_library,
         )
         self.reader: Reader = Reader(source, loader, engine.limits, engine.config.settings.rdbchecksum)
 

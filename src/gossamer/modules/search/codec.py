@@ -67,10 +67,6 @@ class IndexCodec(AuxCodec):
             raise reader.fail("Duplicate name of a search index or alias")
         return schemas or None
 
-    def library(self, content: Any) -> str:
-        kinds = {field.kind for schema in content for field in schema.fields}
-        return "shapely" if GEOSHAPE in kinds else "numpy" if VECTOR in kinds else ""
-
     def check_libraries(self, content: Any) -> None:
         for schema in content:
             load_part("indexing.index").Index(schema).revise(False)

@@ -77,21 +77,6 @@ def is_other_version(type_id: int) -> bool:
     return declared is not None and (type_id & 1023) in declared.other_versions
 
 
-def library_of(module_type: bytes, data: bytes) -> str:
-    """The large library that a value or an auxiliary record needs; empty if there is none."""
-    declared = stored_types().get(module_type)
-    if not isinstance(declared, AuxType):
-        return "" if declared is None else declared.library
-    if is_empty_aux(data):
-        return ""
-    try:
-        content = read_module(Input(data), True)[1]
-    except CorruptError:  # reported when the record is loaded
-        return ""
-    library: str = "" if content is None else declared.codec().library(content)
-    return library
-
-
 def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[StoredType, object]:
     """The type and content of a value or an auxiliary record. Raises CorruptError, or its subclass UnsupportedError."""
     offset = int(source.offset())
