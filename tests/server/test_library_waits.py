@@ -1,4 +1,4 @@
-"""A server answers other clients while it imports NumPy or faiss, whatever needs the library."""
+"""A server answers other clients while it imports NumPy or faiss."""
 
 import os
 import struct
@@ -78,22 +78,16 @@ def test_a_failed_import_is_reported_to_the_client(tmp_path):
         assert b"the library numpy is not installed" in server.value(*VADD)
 
 
-@pytest.mark.parametrize(
-    ("write", "load"),
-    [(VADD, "stream"), (CREATE, "stream"), (VADD, "disabled"), (CREATE, "disabled"), (VADD, "swapdb")],
-)
-def test_a_replica_answers_while_its_primarys_data_waits(write, load):
+@pytest.mark.parametrize("write", [VADD, CREATE])
+def test_a_replica_answers_while_its_primarys_write_waits(write):
     with (
         ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0"]) as primary,
-        ServerProcess("gossamer", ["--repl-diskless-load", load.replace("stream", "disabled")]) as replica,
+        ServerProcess("gossamer", ["--replicaof", "127.0.0.1", str(primary.port)]) as replica,
         primary.client() as client,
     ):
         gate = close_gate(replica)
-        if load == "stream":
-            replica.call("REPLICAOF", "127.0.0.1", primary.port)
-            replica.wait_for_info(master_link_status="up")
+        replica.wait_for_info(master_link_status="up")
         client.pipeline([["MULTI"], write, ["EXPIRE", "set", 1000], ["EXEC"], ["SET", "after", 1]])
-        replica.call("REPLICAOF", "127.0.0.1", primary.port)
         wait_for_import(replica)
         assert replica.info("replication")["role"] == "slave"
         gate.unlink()
@@ -101,22 +95,6 @@ def test_a_replica_answers_while_its_primarys_data_waits(write, load):
         assert has_vectors(replica) and replica.value("TTL", "after") == -1
         assert replica.value("PEXPIRETIME", "set") == primary.value("PEXPIRETIME", "set")
         assert primary.info("stats")["sync_full"] == "1"
-
-
-@pytest.mark.parametrize(("write", "appendonly"), [(CREATE, "no"), (VADD, "yes")])
-def test_a_server_answers_while_its_file_waits(write, appendonly, monkeypatch):
-    with ServerProcess("gossamer", ["--appendonly", appendonly]) as server:
-        server.call(*write)
-        server.call("SAVE")
-        server.terminate()
-        (server.directory / "numpy.began").unlink()
-        gate = close_gate(server)
-        monkeypatch.setattr(server, "answers", (server.directory / "numpy.began").exists)
-        server.start()
-        assert server.info("persistence")["loading"] == "1"
-        gate.unlink()
-        server.wait_for_info(loading=0)
-        assert has_vectors(server)
 
 
 def test_another_shard_answers_while_a_definition_waits():

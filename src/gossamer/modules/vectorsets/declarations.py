@@ -5,11 +5,10 @@ from typing import Final
 from gossamer.modules.declaration import READ_KEY, WRITE_KEY, DataType, Module, ModuleCommand, command
 
 VECTOR_SET: Final = DataType(b"vectorset", 0, "storage:VectorSetCodec")
-VECTOR_SET.library = "numpy hashlib json"
 
 
 def _library(argv: list[bytes]) -> str:
-    return VECTOR_SET.library
+    return "numpy hashlib json"
 
 
 def _command(name: str, arity: int, flags: str, syntax: str, summary: str) -> ModuleCommand:
