@@ -12,14 +12,14 @@ from gossamer.rdb.payload import dump, is_valid, restore
 
 def test_tables_and_library_agree_at_every_length() -> None:
     rng = random.Random(1)
-    for size in range(420):
+    for size in range(660):
         for data in (rng.randbytes(size), b"\xff" * size):
             expected = int.from_bytes(crc64(data).to_bytes(8, "little"), "little", signed=True)
             assert signed_crc64_by_tables(data) == signed_crc64(data) == expected
 
 
 def test_any_flipped_bit_makes_a_payload_invalid() -> None:
-    for size in (0, 30, 500):
+    for size in (0, 30, 700):
         payload = dump(random.Random(size).randbytes(size), 11)
         assert is_valid(payload)
         for bit in range(8 * len(payload)):

@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from librt.strings import read_i64_le
+from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import is_interpreted
@@ -10,13 +11,13 @@ from gossamer.base.intrinsics import is_interpreted
 _POLYNOMIAL: Final = 0x95AC9329AC4BC9B5
 _TWO_TO_63: Final = 1 << 63
 _TWO_TO_64: Final = 1 << 64
-_SHORT_BYTES: Final = 384  # up to this size, table look-ups take less time than a call of the library
-_TABLE_BYTES: Final = 256 * 8
+_SHORT_BYTES: Final = 640  # up to this size, table look-ups take less time than a call of the library
+_TABLE_ENTRIES: Final = 256
 
 # The method `calc(data, start)` of an anycrc model, which continues a checksum; created at first use.
 _CALCULATE: Final[list[Any]] = []
 # The result of _tables(); created at first use.
-_TABLES: Final[list[bytes]] = []
+_TABLES: Final[list[vec[i64]]] = []
 
 
 def crc64(data: bytes, start: int = 0) -> int:
@@ -33,7 +34,10 @@ def signed_crc64(data: bytes) -> i64:
     """crc64() as the signed number of the same bits. It is 0 exactly if `data` ends in the checksum of the rest."""
     if len(data) <= _SHORT_BYTES and not is_interpreted():
         return signed_crc64_by_tables(data)
-    checksum = crc64(data)
+    return _signed(crc64(data))
+
+
+def _signed(checksum: int) -> i64:
     return i64(checksum - _TWO_TO_64 if checksum >= _TWO_TO_63 else checksum)
 
 
@@ -42,26 +46,27 @@ def signed_crc64_by_tables(data: bytes) -> i64:
     if not _TABLES:
         _TABLES.append(_tables())
     tables = _TABLES[0]
+    assert len(tables) == 8 * _TABLE_ENTRIES  # lets the C compiler drop the check of each index
     size: i64 = len(data)
     checksum: i64 = 0
     at: i64 = 0
     while at + 8 <= size:
         word: i64 = checksum ^ read_i64_le(data, at)
         checksum = 0
-        table: i64 = 7 * _TABLE_BYTES
+        table: i64 = 7 * _TABLE_ENTRIES
         while table >= 0:
-            checksum ^= read_i64_le(tables, table + (word & 0xFF) * 8)
+            checksum ^= tables[table + (word & 0xFF)]
             word >>= 8
-            table -= _TABLE_BYTES
+            table -= _TABLE_ENTRIES
         at += 8
     while at < size:
         low: i64 = (checksum ^ i64(data[at])) & 0xFF
-        checksum = read_i64_le(tables, low * 8) ^ (checksum >> 8 & 0x00FFFFFFFFFFFFFF)
+        checksum = tables[low] ^ (checksum >> 8 & 0x00FFFFFFFFFFFFFF)
         at += 1
     return checksum
 
 
-def _tables() -> bytes:
+def _tables() -> vec[i64]:
     """Eight tables of 256 numbers: table n has the checksum of each byte followed by n zero bytes."""
     entries: list[int] = []
     for byte in range(256):
@@ -71,7 +76,7 @@ def _tables() -> bytes:
         entries.append(value)
     for index in range(7 * 256):
         entries.append(entries[index] >> 8 ^ entries[entries[index] & 0xFF])
-    return b"".join([entry.to_bytes(8, "little") for entry in entries])
+    return vec[i64]([_signed(entry) for entry in entries])
 
 
 def with_footer(data: bytes, version: int) -> bytes:
