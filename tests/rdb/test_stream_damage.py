@@ -1,5 +1,6 @@
 """Payloads of streams that were tampered with: refused, or a valid stream that survives whatever is done to it."""
 
+import itertools
 import random
 
 import pytest
@@ -10,7 +11,7 @@ from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_groups import PendingEntry
 from gossamer.datatypes.stream_ids import ID_MAX, ID_MIN, NUMBER_MAX, make_id, next_id
-from gossamer.datatypes.stream_nodes import check_node
+from gossamer.datatypes.stream_nodes import check_node, difference
 from gossamer.datatypes.streams import Stream
 from gossamer.rdb.payload import dump, restore
 from gossamer.rdb.types.stream_commands import commands_of_stream
@@ -145,6 +146,22 @@ def test_an_entry_whose_id_delta_wraps_is_read() -> None:
         make_id(1, NUMBER_MAX),
         make_id(NUMBER_MAX, 0),
     ]
+
+
+def test_ids_are_ordered_as_unsigned_numbers_whatever_their_steps() -> None:
+    numbers = (0, 1, 1 << 62, (1 << 63) - 1, 1 << 63, (1 << 63) + 1, NUMBER_MAX - 1, NUMBER_MAX)
+    for base, first, second in itertools.product(numbers, repeat=3):
+        one, other = difference(first, base), difference(second, base)
+        for node, id_of in (
+            (words(f"2 0 1 f 0 2 {one} 0 v 4 2 {other} 0 v 4"), lambda number: make_id(number, 7)),
+            (words(f"2 0 1 f 0 2 0 {one} v 4 2 0 {other} v 4"), lambda number: make_id(7, number)),
+        ):
+            if base <= first < second:
+                stats = check_node(id_of(base), node, 0)
+                assert (stats.first_id, stats.last_id) == (id_of(first), id_of(second))
+            else:
+                with pytest.raises(CorruptError, match="out of order"):
+                    check_node(id_of(base), node, 0)
 
 
 def test_damage_to_any_byte_of_a_node_s_listpack_is_reported_as_such() -> None:

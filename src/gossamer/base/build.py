@@ -283,6 +283,7 @@ FAST_MODULES: Final = (
     "gossamer.rdb.registry",
     "gossamer.rdb.packed.sanitize",
     "gossamer.rdb.types.sets",
+    "gossamer.rdb.types.streams",
     "gossamer.rdb.analysis.summary",
     "gossamer.rdb.values",
     "gossamer.rdb.transfer.write_requests",

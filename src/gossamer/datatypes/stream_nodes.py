@@ -19,16 +19,22 @@ id. Differences are taken modulo 2^64.
 
 from typing import Final, final
 
-from librt.strings import BytesWriter, read_i64_be
+from librt.strings import BytesWriter, read_i64_be, read_i64_le
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import compare_spans, cut, lent, load, splice_item, spliced, write_number
+from gossamer.base.intrinsics import (
+    big_endian_pair,
+    compare_spans,
+    cut,
+    lent,
+    splice_item,
+    spliced,
+    write_number,
+)
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_ids import (
     ID_BYTES,
-    id_milliseconds,
-    id_sequence,
     make_id,
     signed64,
     unsigned64,
@@ -359,9 +365,7 @@ def _integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
 
 
 def _wide_integer(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
-    if node[pos] == 0xFF:
-        raise _corrupt("Stream node ends inside an entry", offset, pos)
-    following = listpack.validate_entry(node, pos, offset)
+    following = _after_element(node, pos, offset)
     if not listpack.is_integer_at(node, pos):
         raise _corrupt("Stream node has a string where a number belongs", offset, pos)
     return listpack.integer_at(node, pos), following
@@ -375,26 +379,29 @@ def _count(node: bytes, pos: i64, offset: i64) -> tuple[i64, i64]:
     return value, pos
 
 
-def _skip(node: bytes, pos: i64, count: i64, offset: i64) -> i64:
-    """The position after `count` elements, which must be there."""
-    end: i64 = len(node) - 1
-    while count > 0:
-        byte: i64 = node[pos]
-        text: i64 = byte - 0x7F  # the size of encoding and data, if this is a short string
-        number: i64 = byte - 0xF1 + 3  # likewise for an integer of two to four bytes
-        if 1 <= text <= 64 and pos + text < end and i64(node[pos + text]) == text:
-            pos += text + 1
-        elif 3 <= number <= 5 and pos + number < end and i64(node[pos + number]) == number:
-            pos += number + 1
-        elif byte == 0xFF:
-            raise _corrupt("Stream node ends inside an entry", offset, pos)
-        else:
-            pos = listpack.validate_entry(node, pos, offset)
-        count -= 1
-    return pos
+def _after_element(node: bytes, pos: i64, offset: i64) -> i64:
+    """The position after the element that must be at `pos`."""
+    if node[pos] == 0xFF:
+        raise _corrupt("Stream node ends inside an entry", offset, pos)
+    return listpack.validate_entry(node, pos, offset)
+
+
+def _top_bit() -> i64:
+    """-2^63. Flipping this bit turns an unsigned number into a signed one with the same order."""
+    bits: i64 = -1
+    return bits << 63
+
+
+def _sum(base: i64, step: i64) -> i64:
+    """base + step, modulo 2^64."""
+    lowest = _top_bit()
+    if step >= 0:
+        return base + step if base <= ~lowest - step else (base + lowest) + (step + lowest)
+    return base + step if base >= lowest - step else (base - lowest) + (step - lowest)
 
 
 @final
+@mypyc_attr(acyclic=True)
 class NodeStats:
     """What check_node found: how many entries are live, the ids of the first and the last of them."""
 
@@ -422,11 +429,14 @@ def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     declared_live, pos = _count(node, pos, offset)
     declared_deleted, pos = _count(node, pos, offset)
     field_count, pos = _count(node, pos, offset)
-    master_end, pos = _integer(node, _skip(node, pos, field_count, offset), offset)
+    for _field in range(field_count):
+        pos = _after_element(node, pos, offset)
+    master_end, pos = _integer(node, pos, offset)
     if master_end != 0:
         raise _corrupt("Stream node has no end of its master entry", offset, pos)
-    base_milliseconds = id_milliseconds(node_id)
-    base_sequence = id_sequence(node_id)
+    top = _top_bit()
+    base_milliseconds = read_i64_be(node_id, 0) ^ top
+    base_sequence = read_i64_be(node_id, 8) ^ top
     last_milliseconds = base_milliseconds  # the first live entry may have the node's id
     last_sequence = base_sequence
     first_id = b""
@@ -434,7 +444,7 @@ def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     deleted: i64 = 0
     walked: i64 = 4 + field_count
     while pos < end:
-        head: i64 = load(node, pos, 6) if pos + 6 <= end else i64(0)
+        head: i64 = read_i64_le(node, pos) if pos + 8 <= end else i64(0)
         if head & _SHORT_HEAD_MASK == _SHORT_HEAD:
             flags = head & 0x7F
             milliseconds_step = head >> 16 & 0x7F
@@ -449,12 +459,8 @@ def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
         if flags & ENTRY_DELETED:
             deleted += 1
         else:
-            milliseconds: int = base_milliseconds + int(milliseconds_step)
-            sequence: int = base_sequence + int(sequence_step)
-            if milliseconds < 0 or milliseconds > _UNBOXED_MAX:
-                milliseconds %= _TWO_TO_64
-            if sequence < 0 or sequence > _UNBOXED_MAX:
-                sequence %= _TWO_TO_64
+            milliseconds = _sum(base_milliseconds, milliseconds_step)
+            sequence = _sum(base_sequence, sequence_step)
             if milliseconds <= last_milliseconds and (
                 milliseconds < last_milliseconds
                 or sequence < last_sequence
@@ -462,7 +468,7 @@ def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
             ):
                 raise _corrupt("Stream entries are out of order", offset, pos)
             if live == 0:
-                first_id = make_id(milliseconds, sequence)
+                first_id = big_endian_pair(milliseconds ^ top, sequence ^ top)
             last_milliseconds = milliseconds
             last_sequence = sequence
             live += 1
@@ -472,7 +478,17 @@ def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
             pairs, pos = _count(node, pos, offset)
             words = 2 * pairs
             elements = 4 + words
-        pos = _skip(node, pos, words, offset)
+        while words > 0:
+            byte: i64 = node[pos]
+            text: i64 = byte - 0x7F  # the size of encoding and data, if this is a short string
+            number: i64 = byte - 0xF1 + 3  # likewise for an integer of two to four bytes
+            if 1 <= text <= 64 and pos + text < end and i64(node[pos + text]) == text:
+                pos += text + 1
+            elif 3 <= number <= 5 and pos + number < end and i64(node[pos + number]) == number:
+                pos += number + 1
+            else:
+                pos = _after_element(node, pos, offset)
+            words -= 1
         walked += elements + 1
         if elements < 0x80 and i64(node[pos]) == elements and node[pos + 1] == 1:
             pos += 2
@@ -485,4 +501,5 @@ def _check_entries(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
         raise _corrupt("Stream node has no entries", offset, pos)
     if live != declared_live or deleted != declared_deleted:
         raise _corrupt("Stream node states another count than it has", offset, pos)
-    return NodeStats(live, first_id, make_id(last_milliseconds, last_sequence) if live > 0 else b"")
+    last_id = big_endian_pair(last_milliseconds ^ top, last_sequence ^ top) if live > 0 else b""
+    return NodeStats(live, first_id, last_id)
