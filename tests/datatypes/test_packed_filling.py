@@ -27,6 +27,22 @@ def test_bulk_filling_equals_adding_one_by_one(size: int) -> None:
     assert filled.count == 0
 
 
+def test_bulk_filling_takes_payloads_of_any_length() -> None:
+    keys = [b"key:%d" % number for number in range(600)] + [b"long" * 100, b"longer" * 100]
+    payloads = [bytes([number % 256]) * number for number in range(601)] + [b"short"]
+    filled, grown = PackedTable(0), PackedTable(0)
+    assert fill_empty(filled, keys, b"", payloads)
+    for key, payload in zip(keys, payloads, strict=True):
+        grown.put(key, payload)
+    assert [filled.get(key) for key in keys] == payloads
+    assert (filled.count, filled.bytes_used) == (grown.count, grown.bytes_used)
+
+
+@pytest.mark.parametrize("payloads", [[b"", b"x" * 600], [b"x" * 600, b""], [b"x" * 600] * 2])
+def test_bulk_filling_refuses_a_key_twice_whatever_its_payloads(payloads: list[bytes]) -> None:
+    assert not fill_empty(PackedTable(0), [b"key", b"key"], b"", payloads)
+
+
 @pytest.mark.parametrize("twice", [b"", b"key", b"long" * 100])
 @pytest.mark.parametrize("others", [0, 7, 1000])
 def test_bulk_filling_refuses_a_key_that_is_given_twice(twice: bytes, others: int) -> None:

@@ -170,9 +170,12 @@ ILL_FORMED: dict[str, tuple[int, bytes]] = {
     "hash listpack with a field alone": (16, packed(b"f", b"v", b"g")),
     "set with a member twice": (2, b"\x02" + text(b"m") * 2),
     **{
-        f"set of {count} with a member twice": (
-            2, b"\x80" + struct.pack(">I", count) + b"".join(text(b"m%d" % (n % (count - 1))) for n in range(count))
+        f"{name} of {count} with a member twice": (
+            type_byte,
+            b"\x80" + struct.pack(">I", count)
+            + b"".join(text(b"m%d" % (n % (count - 1))) + rest for n in range(count)),
         )
+        for name, type_byte, rest in (("set", 2, b""), ("hash", 4, text(b"v")), ("zset", 5, bytes(8)))
         for count in (600, 17000)
     },
     "set listpack with a member twice": (20, packed(b"m", b"n", b"m")),

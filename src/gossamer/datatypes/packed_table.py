@@ -954,8 +954,10 @@ def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes])
 # Bulk loading of an empty table.
 
 
-def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> bool:
-    """Add keys to an empty table. `words` holds an eight-byte payload per key, or is empty for no payloads.
+def fill_empty(
+    table: PackedTable, keys: list[bytes], words: bytes, payloads: list[bytes] | None = None
+) -> bool:
+    """Add keys to an empty table. Their payloads are eight bytes each of `words`, or `payloads`, or else empty.
 
     Every bucket is written once. Returns False, and leaves the table unusable, if a key is given twice.
     """
@@ -994,7 +996,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> bool:
         first[index] = i
         i -= 1
     out = BytesWriter()
-    long_keys: list[int] = []
+    long_entries: list[int] = []
     for index in range(count):
         out.truncate(0)
         i = first[index]
@@ -1002,8 +1004,10 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> bool:
         while i >= 0:  # write the directory, and reverse the linked list: entries are stored last first
             after: i64 = following[i]
             length: i64 = len(lent(keys[i]))
-            if length > KEY_EMBED_MAX_BYTES:
-                long_keys.append(i)
+            if payloads is not None:
+                width = len(lent(payloads[i]))
+            if length > KEY_EMBED_MAX_BYTES or width > PAYLOAD_EMBED_MAX_BYTES:
+                long_entries.append(i)
             else:
                 length += ENTRY_HEAD_BYTES + width
                 write_number(out, DIRECTORY_SLOT_BYTES, hashes[i] >> TAG_SHIFT & 0xFF | length << 8)
@@ -1014,15 +1018,18 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> bool:
             length = len(lent(keys[last]))
             write_number(out, ENTRY_HEAD_BYTES, length)
             write_span(out, keys[last], 0, length)
-            if width > 0:
+            if payloads is not None:
+                write_span(out, payloads[last], 0, len(lent(payloads[last])))
+            elif width > 0:
                 write_i64_le(out, read_i64_le(words, 8 * last))
             last = following[last]
         splice_item(table.buckets, index, 0, 0, out)
         table.record_growth(index, len(out))
     table.at_key = None
-    table.count = size - len(long_keys)
-    for number in long_keys:
-        table.put(keys[number], cut(words, width * number, width * number + width))
+    table.count = size - len(long_entries)
+    for number in long_entries:
+        start: i64 = width * number
+        table.put(keys[number], cut(words, start, start + width) if payloads is None else payloads[number])
     return True
 
 

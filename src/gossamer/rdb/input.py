@@ -14,6 +14,7 @@ from librt.strings import read_f64_le, read_i16_le, read_i32_be, read_i32_le, re
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.intrinsics import cut
 from gossamer.base.numbers import format_int
 from gossamer.datatypes.back_lengths import LONG, in_form
 from gossamer.rdb.compression.lzf import decompress
@@ -323,7 +324,7 @@ class Input:
             self._refill(size)
             position = self.position
         self.position = position + size
-        return self.data[position : position + size]
+        return cut(self.data, position, position + size)
 
     def listpack(self) -> bytes:
         """A string that is a listpack, in the in-memory back-length form (datatypes/back_lengths.py). Not validated."""

@@ -26,12 +26,13 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
+from gossamer.base.intrinsics import list_with_room, push
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.field_expiry import NEVER_EXPIRES, earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.packed_table import PackedTable, all_items, by_bucket
+from gossamer.datatypes.packed_table import PackedTable, all_items, by_bucket, fill_empty
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     TYPE_HASH,
@@ -56,7 +57,7 @@ from gossamer.rdb.output import Output, run_steps
 from gossamer.rdb.packed.legacy import ziplist_entries, zipmap_entries
 from gossamer.rdb.packed.plain import write_plain
 from gossamer.rdb.packed.sanitize import checked_count
-from gossamer.rdb.types.hashtables import table_steps
+from gossamer.rdb.types.hashtables import AT_ONCE_MAX, table_steps
 from gossamer.rdb.types.templates import is_templated, templated_pairs
 from gossamer.rdb.value_type import ITEMS_PER_COMMAND, Form, ValueType, in_batches
 
@@ -104,6 +105,15 @@ def _read_plain(source: Input, limits: Limits) -> Hash:
         return _from_pairs(source, flat, limits)
     value = Hash(limits)
     table = value.become_large()
+    if count <= AT_ONCE_MAX:
+        fields = list_with_room(source.preallocation_count(count))
+        texts = list_with_room(source.preallocation_count(count))
+        while len(fields) < count:
+            push(fields, source.string())
+            push(texts, source.string())
+        if not fill_empty(table, fields, b"", texts):
+            raise source.fail(_DUPLICATE)
+        return value
     table.reserve(source.preallocation_count(count))
     while count > 0:
         field = source.string()

@@ -4,6 +4,7 @@ count | ( key | [payload] ) ...      strings
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 from mypy_extensions import i64
 
@@ -18,6 +19,9 @@ from gossamer.datatypes.buckets import (
 )
 from gossamer.datatypes.packed_table import BUCKET_TYPICAL_BYTES, PackedTable
 from gossamer.rdb.output import Output
+
+# Up to this many entries are read first and stored in one step, which is faster but holds them twice meanwhile.
+AT_ONCE_MAX: Final = 16384
 
 
 def table_steps(output: Output, table: PackedTable, with_payloads: bool) -> Iterator[None]:

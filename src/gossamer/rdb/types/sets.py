@@ -40,11 +40,10 @@ from gossamer.rdb.packed.sanitize import checked_count
 from gossamer.rdb.types.expiring_sets import is_expiring_set, read_expiring_set, skip_expiring_set
 from gossamer.rdb.types.foreign import LOST_MEMBER_EXPIRY
 from gossamer.rdb.types.hashes import elements_steps
+from gossamer.rdb.types.hashtables import AT_ONCE_MAX
 from gossamer.rdb.value_type import ITEMS_PER_COMMAND, Form, ValueType, in_batches
 
 _DUPLICATE: Final = "Set has a member twice"
-# Up to this many members are read first and stored in one step, which is faster but holds them twice meanwhile.
-_AT_ONCE_MAX: Final = 16384
 
 
 def read_set(source: Input, value_type: i64, limits: Limits) -> Set:
@@ -75,7 +74,7 @@ def _read_plain(source: Input, limits: Limits) -> Set:
         return value
     value = Set(limits)
     table = value.become_large()
-    if count <= _AT_ONCE_MAX:
+    if count <= AT_ONCE_MAX:
         if not fill_empty(table, _read_members(source, count), b""):
             raise source.fail(_DUPLICATE)
         return value
@@ -89,7 +88,7 @@ def _read_plain(source: Input, limits: Limits) -> Set:
 
 def _read_members(source: Input, count: i64) -> list[bytes]:
     members = list_with_room(source.preallocation_count(count))
-    for _ in range(count):
+    while len(members) < count:
         push(members, source.string())
     return members
 

@@ -12,12 +12,12 @@ from collections.abc import Iterable, Iterator
 from typing import Final, cast, final
 
 from librt.strings import read_i64_le
-from librt.vecs import vec
+from librt.vecs import append, vec
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
-from gossamer.base.intrinsics import lent
+from gossamer.base.intrinsics import lent, list_with_room, push
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import NotANumber, format_double_17, format_double_shortest, parse_double
 from gossamer.datatypes import listpack
@@ -71,32 +71,35 @@ def read_zset(source: Input, value_type: i64, limits: Limits) -> ZSet:
     if order != UNORDERED:
         raise source.fail_at(_BAD_SCORE, offset)
     flat = listpack.entries(packed)
-    scores: list[float] = []
+    scores = vec[float]()
     for text in flat[1::2]:
-        scores.append(_parse_score(source, text))
+        scores = append(scores, _parse_score(source, text))
     return _from_entries(source, flat[::2], scores, limits)
 
 
-def _from_entries(source: Input, members: list[bytes], scores: list[float], limits: Limits) -> ZSet:
-    if len(set(members)) != len(members):
+def _from_entries(source: Input, members: list[bytes], scores: vec[float], limits: Limits) -> ZSet:
+    value = ZSet.from_vector(members, scores, limits)
+    table = value.table  # it holds each member once
+    if (i64(len(set(members))) if table is None else table.count) != len(members):
         raise source.fail(_DUPLICATE)
-    return ZSet.from_entries(members, scores, limits)
+    return value
 
 
 def _read_plain(source: Input, value_type: i64, limits: Limits) -> ZSet:
     binary = value_type == TYPE_ZSET_2
     count = source.count(9 if binary else 2)
-    members: list[bytes] = []
-    scores: list[float] = []
-    while count > 0:
-        members.append(source.string())
+    members = list_with_room(source.preallocation_count(count))
+    scores = vec[float](capacity=source.preallocation_count(count))
+    while len(members) < count:
+        push(members, source.string())
         score = source.double() if binary else _read_score_text(source)
         if score != score:
             raise source.fail(_BAD_SCORE)
-        scores.append(score)
-        count -= 1
+        scores = append(scores, score)
     members.reverse()  # into ascending order, which needs no sorting
-    scores.reverse()
+    for low in range(count >> 1):
+        high = count - 1 - low
+        scores[low], scores[high] = scores[high], scores[low]
     return _from_entries(source, members, scores, limits)
 
 
