@@ -388,8 +388,8 @@ def _after_element(node: bytes, pos: i64, offset: i64) -> i64:
 
 def _top_bit() -> i64:
     """-2^63. Flipping this bit turns an unsigned number into a signed one with the same order."""
-    bits: i64 = -1
-    return bits << 63
+    quarter: i64 = -0x2000_0000_0000_0000  # mypyc would box the whole number
+    return quarter * 4
 
 
 def _sum(base: i64, step: i64) -> i64:
