@@ -1,8 +1,8 @@
 """The part `restarts` of `make bench`: the time to load a snapshot, replay an AOF, save, and synchronise a replica.
 
 Each server reads the files that it wrote itself, and its replica is the same program. Load, replay and save are CPU
-time, so the disk does not count; the CPU time of a start without data is subtracted from the first two. A full sync
-is elapsed time.
+time, so the disk does not count. The CPU time of a start without data is measured in every turn, because the machine's
+speed drifts, and is subtracted from the first two. A full sync is elapsed time.
 """
 
 from __future__ import annotations
@@ -101,14 +101,14 @@ class DataSet:
 
 
 DATA_SETS = (
-    DataSet("strings of 4 B", 300_000, SMALL_VALUES["strings"]),
-    DataSet("JSON strings of 450 B", 60_000, documents),
-    DataSet("hashes of 10", 60_000, SMALL_VALUES["hashes"]),
-    DataSet("hashes of 5,000", 60, collections(b"HSET", 5000, field)),
-    DataSet("sets of 5,000", 60, collections(b"SADD", 5000, member)),
-    DataSet("sorted sets of 5,000", 60, collections(b"ZADD", 5000, scored)),
-    DataSet("lists of 5,000", 100, collections(b"RPUSH", 5000, job_text)),
-    DataSet("streams of 5,000", 40, collections(b"XADD", 5000, event, 1)),
+    DataSet("strings of 4 B", 750_000, SMALL_VALUES["strings"]),
+    DataSet("JSON strings of 450 B", 150_000, documents),
+    DataSet("hashes of 10", 150_000, SMALL_VALUES["hashes"]),
+    DataSet("hashes of 5,000", 150, collections(b"HSET", 5000, field)),
+    DataSet("sets of 5,000", 240, collections(b"SADD", 5000, member)),
+    DataSet("sorted sets of 5,000", 150, collections(b"ZADD", 5000, scored)),
+    DataSet("lists of 5,000", 250, collections(b"RPUSH", 5000, job_text)),
+    DataSet("streams of 5,000", 120, collections(b"XADD", 5000, event, 1)),
 )
 
 
@@ -136,17 +136,15 @@ def new_server(name: str, command: list[str]) -> BenchmarkServer:
 
 
 def empty_start_cpu_s(name: str, command: list[str]) -> float:
-    seconds = []
-    for _ in range(TURNS):
-        server = new_server(name, command)
-        with server:
-            seconds.append(start_cpu_s(server, (), 0))
-    return median(seconds)
+    server = new_server(name, command)
+    with server:
+        return start_cpu_s(server, (), 0)
 
 
 def measure(
-    replicas: dict[str, BenchmarkServer], empty_s: dict[str, float], data: DataSet, turns: int
+    replicas: dict[str, BenchmarkServer], empty_s: dict[str, list[float]], data: DataSet, turns: int
 ) -> Times:
+    """Also adds the starts without data to `empty_s`."""
     times: Times = {job: {name: [] for name in replicas} for job in JOBS}
     keys = data.keys
     requests = list(data.requests(keys))
@@ -160,10 +158,12 @@ def measure(
             server.terminate()
         for _ in range(turns):
             for name, server in servers.items():
-                times["replay"][name].append(start_cpu_s(server, LOGGING, keys) - empty_s[name])
+                start_s = empty_start_cpu_s(name, server.command)
+                empty_s[name].append(start_s)
+                times["replay"][name].append(start_cpu_s(server, LOGGING, keys) - start_s)
                 times["save"][name].append(save_cpu_s(server))
                 server.terminate()
-                times["load"][name].append(start_cpu_s(server, (), keys) - empty_s[name])
+                times["load"][name].append(start_cpu_s(server, (), keys) - start_s)
                 times["full sync"][name].append(synchronize(server, replicas[name], keys))
                 server.terminate()
     return times
@@ -192,7 +192,7 @@ def run(
         return
     turns = 1 if quick else TURNS
     print(f"restarts: {' / '.join(commands)}; {'; '.join(HEADER)}", flush=True)
-    empty_s = {name: empty_start_cpu_s(name, command) for name, command in commands.items()}
+    empty_s: dict[str, list[float]] = {name: [] for name in commands}
     rows = []
     with contextlib.ExitStack() as stack:
         replicas = {name: new_server(name, command) for name, command in commands.items()}
@@ -202,7 +202,7 @@ def run(
         for data in data_sets:
             rows.append(cells(data.name, measure(replicas, empty_s, data, turns)))
             print(("{:30}" + " {:>18} {}" * len(JOBS)).format(*rows[-1]), flush=True)
-    starts = " / ".join(f"{1000 * each:.0f}" for each in empty_s.values())
+    starts = " / ".join(f"{1000 * median(each):.0f}" for each in empty_s.values())
     empty = f"A start without data takes {starts} ms of CPU time."
     print(empty)
     if output is not None:
