@@ -39,6 +39,9 @@ ARITHMETIC_FLAGS = ["-ffp-contract=off", "-fsigned-char"]
 FAST_LEVEL, OTHER_LEVEL, BRIDGE_LEVEL = "-O3", "-Og", "-O2"
 # GCC can write the result of link-time optimization to an object file, which is reused until a fast module changes.
 PARTIAL_LINK_FLAGS = ["-r", "-nostdlib", "-flinker-output=nolto-rel"]
+# Intel's processors from Skylake to Cascade Lake cannot cache a jump that crosses or ends on a 32-byte boundary, and
+# compiled Python has a jump for every check. Only the GNU assembler for x86 knows this flag.
+JUMP_ALIGNMENT_FLAG = "-Wa,-mbranches-within-32B-boundaries"
 LINKER_VARIABLES = ("LIBRARY_PATH", "LD_RUN_PATH", "MACOSX_DEPLOYMENT_TARGET", "SDKROOT")
 
 
@@ -188,6 +191,8 @@ class CompiledModules:
         flags = [*self.link_time_flags, *ARITHMETIC_FLAGS, *PARTIAL_LINK_FLAGS, *self.added_flags]
         if not self.link_time_flags or self.toolchain.error(flags, self.toolchain.compiler):
             return objects
+        if not self.toolchain.error([*flags, JUMP_ALIGNMENT_FLAG], self.toolchain.compiler):
+            flags.append(JUMP_ALIGNMENT_FLAG)
         target = self.object_dir / "fast.o"
         command = [*self.toolchain.compiler, *flags, "-fPIC", *map(str, objects), "-o", str(target)]
         key = self.key(flags, *(self.object_keys[path] for path in objects))

@@ -30,7 +30,7 @@ OPTIONS = (
     "--compress-pos=no",
     "--vgdb=no",
 )
-DIRECTIVES = ("--bgsave-default-method", "forkless")  # Valgrind fails in a forked child
+FORKLESS = ("--bgsave-default-method", "forkless")  # a forked child would be counted too
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,9 @@ class CountedServer(BenchmarkServer):
     start_poll_s = 0.1
 
     def __init__(self, install: Path, arguments: Sequence[str] = ()) -> None:
-        super().__init__(SUBJECT, [], [*DIRECTIVES, *arguments])
+        directives = (install / "gossamer" / "config" / "directives.py").read_text(encoding="utf-8")
+        method = FORKLESS if "bgsave-default-method" in directives else ()
+        super().__init__(SUBJECT, [], [*method, *arguments])
         environment = {
             "PYTHONPATH": install,
             "PYTHONHASHSEED": 0,

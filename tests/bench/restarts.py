@@ -172,7 +172,7 @@ def measure(
 def ratio_cell(seconds: dict[str, list[float]]) -> str:
     """Gossamer's time over the faster peer's, with its spread."""
     theirs = min((times for name, times in seconds.items() if name != SUBJECT), key=median)
-    return f"{ratios.of_medians(seconds[SUBJECT], theirs):.2f} ({ratios.spread(seconds[SUBJECT], theirs)})"
+    return f"{ratios.paired_median(seconds[SUBJECT], theirs):.2f} ({ratios.spread(seconds[SUBJECT], theirs)})"
 
 
 def cells(name: str, times: Times) -> list[str]:
