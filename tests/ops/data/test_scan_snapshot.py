@@ -8,7 +8,7 @@ import pytest
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data import scan_snapshot
+from gossamer.ops.data import key_reader, scan_snapshot
 from gossamer.ops.data.router import Pipeline
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from rdb.content import collect
@@ -78,7 +78,7 @@ def test_a_scan_has_the_content_of_a_snapshot(filled, fault, may_use_mget, monke
 
     def faulty_wait(pipeline):
         is_hit = next(calls) % 3 == 2
-        if fault == "lost" and is_hit:
+        if fault == "lost" and is_hit and pipeline.link.connection:
             pipeline.link.connection.socket.close()
         replies = wait(pipeline)
         if fault == "repeated" and replies and isinstance(replies[-1], list):
@@ -92,3 +92,33 @@ def test_a_scan_has_the_content_of_a_snapshot(filled, fault, may_use_mget, monke
     assert scanned(filled[0], may_use_mget) == filled[1]
     assert fault == "lost" or (mget_calls(filled[0])[0] > 0) == may_use_mget
     assert next(calls) > 6
+
+
+@pytest.mark.parametrize(("batch_bytes", "overlaps"), [(4 << 20, True), (2000, False)])
+def test_reads_overlap_only_while_the_values_are_small(filled, batch_bytes, overlaps, monkeypatch):
+    receive, later = ScanSnapshot.receive, []
+
+    def counting_receive(snapshot, db_index, batch):
+        result = receive(snapshot, db_index, batch)
+        later.append(len(snapshot.link.in_flight))
+        return result
+
+    monkeypatch.setattr(key_reader, "BATCH_BYTES", batch_bytes)
+    monkeypatch.setattr(scan_snapshot, "SCAN_KEYS", 25)
+    monkeypatch.setattr(ScanSnapshot, "receive", counting_receive)
+    assert scanned(filled[0], False) == filled[1]
+    assert max(later) == (2 if overlaps and filled[0].kind != PEERS[0] else 0)
+
+
+def test_a_batch_in_flight_is_not_taken_for_replies_to_pttl(filled, monkeypatch):
+    receive = ScanSnapshot.receive
+
+    def receive_and_fall_back(snapshot, db_index, batch):
+        result = receive(snapshot, db_index, batch)
+        if snapshot.link.in_flight:
+            snapshot.reader.expiry_command = "PTTL"
+        return result
+
+    monkeypatch.setattr(scan_snapshot, "SCAN_KEYS", 25)
+    monkeypatch.setattr(ScanSnapshot, "receive", receive_and_fall_back)
+    assert scanned(filled[0], False) == filled[1]

@@ -33,6 +33,8 @@ from gossamer.resp.pipelines import read_replies, requests_bytes
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 
 LOGIN_REFUSED: Final = "login refused"
+SMALL_REPLY_BYTES: Final = 64
+READ_MAX_BYTES: Final = 1 << 20
 
 
 class LargeArgument(tuple[bytes, ...]):
@@ -268,9 +270,11 @@ class Connection(Channel):
     def receive_many(self, count: int) -> list[Reply]:
         """Wait for the next `count` replies. Push messages are put into `pushes`."""
         replies: list[Reply] = []
+        # Many replies are read in large pieces, because after each read this thread waits for the GIL.
+        limit = min(max(READ_BYTES, count * SMALL_REPLY_BYTES), READ_MAX_BYTES)
         try:
             while not read_replies(self.reader, replies, count, self.pushes):
-                self.reader.feed(self.receive_bytes())
+                self.reader.feed(self.receive_bytes(limit))
         except ProtocolError as error:
             raise self.lost(f"not a reply: {error.reason.decode('latin-1')}") from None
         if not self.reader.buffered_bytes():

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Generator, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.client import Connection, Refused, Reply, Word
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
@@ -17,7 +17,7 @@ from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import AUX_OMITTED, MARKER, DataError, Scope, key_text
-from gossamer.ops.data.key_reader import FIRST_BATCH_KEYS, KeyReader
+from gossamer.ops.data.key_reader import BATCH_KEYS, FIRST_BATCH_KEYS, KeyReader
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.router import Pipeline, Router, scan_page
 from gossamer.ops.data.series_rules import RULES, recover_rules
@@ -48,10 +48,10 @@ from gossamer.resp.pipelines import key_requests
 from gossamer.resp.requests import request_bytes
 
 SCAN_KEYS: Final = 1000
-DISTANT_MS: Final = (
-    20  # with such round trips, the batches limit the speed, and are this many times as large:
-)
-DISTANT_FACTOR: Final = 8
+# With round trips of DISTANT_MS, the batches limit the speed. They are larger then, in a database of DISTANT_KEYS.
+DISTANT_MS: Final = 20
+DISTANT_KEYS: Final = 8000
+DISTANT_FACTOR: Final = 16
 SAMPLE_KEYS: Final = 256  # a batch of this size shows whether most keys are strings
 PROTECTION: Final = b"protection from eviction (BLESS SCAN is denied)"
 
@@ -65,6 +65,15 @@ def copied_types(version: int, is_gossamer: bool) -> bytes:
         return can_hold(byte, version, byte == TYPE_HASH_2) if is_gossamer else byte != TYPE_MODULE_2
 
     return bytes(map(is_copied, range(256)))
+
+
+class Batch(NamedTuple):
+    """The reads that were sent together."""
+
+    dumped: list[bytes]
+    strings: list[bytes]  # by MGET
+    is_exact: bool  # the expiry times are absolute
+    pipeline: Pipeline | None
 
 
 class ScanSnapshot:
@@ -165,43 +174,42 @@ class ScanSnapshot:
     def read_database(self, db_index: int, seen: KeyFingerprints) -> Iterator[bool]:
         """Write one database. Each round trip pipelines the next SCAN with reads of the keys from earlier ones.
 
+        SCAN comes first, because the next round trip needs its reply. While the values are small, that round trip
+        begins before the replies to the reads are taken.
         A request that gets no regular reply is sent again through the router, which retries and reports errors.
         """
         reader = self.reader
         cursor: bytes | None = b"0"
         page_keys = SCAN_KEYS
-        if self.before.databases().get(db_index, 0) > DISTANT_FACTOR * SCAN_KEYS:
+        if self.before.databases().get(db_index, 0) > DISTANT_KEYS:
             if self.router.clock(self.node.address).error_ms >= DISTANT_MS:
                 reader.most_keys = page_keys = DISTANT_FACTOR * SCAN_KEYS
         waiting: list[bytes] = []
         dumped: list[bytes] = []  # keys for DUMP; between round trips, those that MGET did not return
-        while cursor is not None or waiting or dumped:
+        batches: deque[Batch] = deque()
+        while cursor is not None or waiting or dumped or batches:
             strings, waiting = waiting[: reader.batch_keys], waiting[reader.batch_keys :]
             if not self.uses_mget:
                 strings, dumped = [], dumped + strings
             scan = (
                 [b"SCAN", cursor, b"COUNT", b"%d" % page_keys] if cursor and len(waiting) < page_keys else []
             )
-            replies = None
-            if not self.router.asks:
-                pipeline = self.request(db_index, dumped, strings, scan)
-                if reader.is_exact():  # otherwise the replies to PTTL would age while we yield
-                    yield True  # the server works while the caller consumes the previous keys
-                replies = pipeline.wait()
-                del pipeline
-            page = replies.pop() if replies and scan else None
-            if replies:
-                unread, dumped = self.write_replies(db_index, dumped, strings, replies)
-            else:
-                unread, dumped = dumped + strings, []
-                if strings:  # the reply to MGET may have been too large
-                    self.uses_mget = False
-            del replies
-            for _, entry in reader.read([(db_index, key) for key in unread]):
-                if entry is not None:
-                    self.write_entry(entry)
-                    yield True
+            scanning = self.send(db_index, request_bytes(scan), 1) if scan else None
+            overlaps = False
+            if dumped or strings:
+                batches.append(self.request(db_index, dumped, strings))
+                dumped, overlaps = [], reader.is_exact() and reader.batch_keys >= BATCH_KEYS
+            if reader.is_exact():  # otherwise the replies to PTTL would age while we yield
+                yield True  # the server works while the caller consumes the previous keys
+            while len(batches) > int(overlaps):
+                unread, others = self.receive(db_index, batches.popleft())
+                dumped += others
+                for _, entry in reader.read([(db_index, key) for key in unread]):
+                    if entry is not None:
+                        self.write_entry(entry)
+                        yield True
             if scan:
+                (page,) = (scanning and scanning.wait()) or [None]
                 page = page if isinstance(page, list) else self.router.call(db_index, b"", *scan)
                 following, found = scan_page(page, self.node.address)
                 cursor = None if following == b"0" else following
@@ -209,17 +217,26 @@ class ScanSnapshot:
             if not reader.is_exact():
                 yield True
 
-    def request(
-        self, db_index: int, dumped: list[bytes], strings: list[bytes], scan: list[bytes]
-    ) -> Pipeline:
+    def send(self, db_index: int, data: bytes, count: int) -> Pipeline | None:
+        """None if each request needs ASKING, which only the router adds."""
+        return None if self.router.asks else self.router.send(self.node.address, db_index, data, count)
+
+    def request(self, db_index: int, dumped: list[bytes], strings: list[bytes]) -> Batch:
         expiry_command = self.reader.expiry_command.encode()
         requests = [key_requests([b"DUMP", expiry_command], dumped)]
         if strings:
             requests += [request_bytes([b"MGET", *strings]), key_requests([expiry_command], strings)]
-        if scan:
-            requests.append(request_bytes(scan))
-        count = 2 * len(dumped) + bool(strings) + len(strings) + bool(scan)
-        return self.router.send(self.node.address, db_index, b"".join(requests), count)
+        count = 2 * len(dumped) + bool(strings) + len(strings)
+        return Batch(dumped, strings, self.reader.is_exact(), self.send(db_index, b"".join(requests), count))
+
+    def receive(self, db_index: int, batch: Batch) -> tuple[list[bytes], list[bytes]]:
+        """Wait for a batch, and write its keys. Returns the same as `write_replies`."""
+        replies = batch.pipeline and batch.pipeline.wait()
+        if replies and batch.is_exact == self.reader.is_exact():
+            return self.write_replies(db_index, batch.dumped, batch.strings, replies)
+        if batch.strings:  # the reply to MGET may have been too large
+            self.uses_mget = False
+        return batch.dumped + batch.strings, []
 
     def in_scope(self, db_index: int, keys: list[bytes]) -> list[bytes]:
         if self.scope is None:
