@@ -11,7 +11,7 @@ from typing import Final, final
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import hash_of, load, store
+from gossamer.base.intrinsics import hash_of, load, prefetch_item, prefetch_span, store
 from gossamer.rdb.transfer.entries import Entry
 
 PAGE_BYTES: Final = 4096
@@ -20,6 +20,11 @@ _BUCKET_BITS: Final = 12
 _BLOCK_BYTES: Final = 7  # a name sets one bit in each byte of one block of the filter
 _KEYS_PER_BLOCK: Final = 3
 _BLOCK_BITS_MAX: Final = 25
+_WRITER_HEAD_BYTES: Final = 40  # the part of a BytesWriter that says where its bytes end
+
+
+def _bucket_of(first: i64) -> i64:
+    return (first >> (_BLOCK_BITS_MAX - _BUCKET_BITS)) & ((1 << _BUCKET_BITS) - 1)
 
 
 def _mask_of(second: i64) -> i64:
@@ -50,23 +55,48 @@ class KeyFingerprints:
 
     def unseen_keys(self, db_index: i64, keys: list[bytes]) -> list[bytes]:
         """Add the keys of a database. Returns those that are new."""
-        tag = b"%d " % db_index
-        return [key for key in keys if self._add(hash_of(tag + key), hash_of(key))]
+        hashes = self._hashes(db_index, keys)
+        unseen: list[bytes] = []
+        at: i64 = 0
+        for key in keys:
+            if self._add(read_i64_le(hashes, at), read_i64_le(hashes, at + 8)):
+                unseen.append(key)
+            at += _HASH_BYTES
+        return unseen
 
     def split(self, entries: list[Entry]) -> tuple[list[Entry], list[Entry]]:
         """Add entries of one database. Returns those that are new, and the duplicates."""
+        hashes = self._hashes(entries[0].db_index, [entry.key for entry in entries]) if entries else b""
         unseen: list[Entry] = []
         duplicates: list[Entry] = []
-        tag = b"%d " % entries[0].db_index if entries else b""
+        at: i64 = 0
         for entry in entries:
-            if self._add(hash_of(tag + entry.key), hash_of(entry.key)):
+            if self._add(read_i64_le(hashes, at), read_i64_le(hashes, at + 8)):
                 unseen.append(entry)
             else:
                 duplicates.append(entry)
+            at += _HASH_BYTES
         return unseen, duplicates
 
+    def _hashes(self, db_index: i64, keys: list[bytes]) -> bytes:
+        """The hash of each name. Also prefetches its block and its bucket, which are rarely in the CPU's cache."""
+        tag = b"%d " % db_index
+        out = BytesWriter()
+        for key in keys:
+            first = hash_of(tag + key)
+            at = self._block_at(first)
+            prefetch_span(self.filter, at, at + _BLOCK_BYTES)
+            prefetch_item(self.tails, _bucket_of(first), _WRITER_HEAD_BYTES)
+            write_i64_le(out, first)
+            write_i64_le(out, hash_of(key))
+        return out.getvalue()
+
+    def _block_at(self, first: i64) -> i64:
+        """The offset of a name's block in the filter. The blocks of a bucket are adjacent."""
+        return ((first & ((1 << _BLOCK_BITS_MAX) - 1)) >> (_BLOCK_BITS_MAX - self.block_bits)) * _BLOCK_BYTES
+
     def _add(self, first: i64, second: i64) -> bool:
-        bucket = (first >> (_BLOCK_BITS_MAX - _BUCKET_BITS)) & ((1 << _BUCKET_BITS) - 1)
+        bucket = _bucket_of(first)
         if self._mark(first, second) and self._holds(bucket, first, second):
             return False
         tail = self.tails[bucket]
@@ -81,8 +111,8 @@ class KeyFingerprints:
         return True
 
     def _mark(self, first: i64, second: i64) -> bool:
-        """Set the bits of a name; returns whether all were set. The blocks of a bucket are adjacent."""
-        at = ((first & ((1 << _BLOCK_BITS_MAX) - 1)) >> (_BLOCK_BITS_MAX - self.block_bits)) * _BLOCK_BYTES
+        """Set the bits of a name; returns whether all were set."""
+        at = self._block_at(first)
         block = load(self.filter, at, _BLOCK_BYTES)
         marked = block | _mask_of(second)
         store(self.filter, at, _BLOCK_BYTES, marked)
