@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import threading
@@ -39,11 +40,23 @@ FOREVER_S: Final = 1_000_000
 POLL_S: Final = 0.01
 DATABASES: Final = 1024
 ENDING_SIGNALS: Final = signals_named("SIGTERM", "SIGHUP", "SIGBREAK")
+SEND_BUFFER_BYTES: Final = 1 << 20
 SCRATCH: Final = Access(is_scratch=True)
 
 
 class ScratchError(DataError):
     """The temporary server failed; the text contains its own message."""
+
+
+def connect_buffered(address: Address, access: Access) -> Connection:
+    """A connection that takes a whole batch of writes at once, so that the server works while the next is prepared.
+
+    Unlike that of TCP, the buffer of a unix socket does not grow.
+    """
+    connection = Connection(address, access)
+    with suppress(OSError):
+        connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+    return connection
 
 
 class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):

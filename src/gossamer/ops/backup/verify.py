@@ -11,7 +11,7 @@ from typing import Final
 
 from gossamer.ops.backup.archive import archive_of, backup_damage, moment_text, read_segment
 from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
-from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
+from gossamer.ops.backup.scratch import SCRATCH, ScratchServer, connect_buffered
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
@@ -100,7 +100,7 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
         reader = comparison.source.reader
         tally = reader.tally
-        with Router(server.address, SCRATCH) as router:
+        with Router(server.address, SCRATCH, connect_buffered) as router:
             loader = Loader(KeyWriter(router, tally, False))
             comparison.source.read(loader.load)
             loader.writer.flush()
