@@ -133,18 +133,20 @@ VALUES = [
 ]
 
 
-def mismatches(source, target, shifts_ms=(0,), tolerance_ms=0):
-    ours, theirs = DigestTable(), DigestTable()
+def mismatches(source, target, shifts_ms=(0,), tolerance_ms=0, exempt=()):
+    ours, theirs, names = DigestTable(), DigestTable(), DigestTable()
     try:
         ours.add(source, 0)
         theirs.add(target, 0)
-        found = [
-            each for join in ours.joins(theirs) for each in join.mismatches([0], [*shifts_ms], tolerance_ms)
-        ]
+        for db_index, name in exempt:
+            names.partitioner.add_names(db_index, [name])
+        joins = ours.joins(theirs, names)
+        found = [each for join in joins for each in join.mismatches([0], [*shifts_ms], tolerance_ms)]
         return {(db_index, name): digests for db_index, name, *digests, _, _ in found}
     finally:
         ours.close()
         theirs.close()
+        names.close()
 
 
 def test_values_match_exactly_if_their_content_is_equal():
@@ -242,6 +244,16 @@ def test_partitions_that_are_too_large_are_split_without_losing_a_key(monkeypatc
         (1, b"0"): [False, True],
         names[7]: [False, True],  # a second copy matches nothing
     }
+
+
+@pytest.mark.parametrize("join_bytes", [200, 1 << 20])
+def test_only_the_exempt_keys_are_left_out(join_bytes, monkeypatch):
+    monkeypatch.setattr(digest_table, "JOIN_BYTES", join_bytes)
+    names = [(db_index, b"%d" % i) for db_index in (0, 70000) for i in range(300)]
+    source = [make_entry(name, 0, text(b"old")) for name in names[:-50]]
+    target = [make_entry(name, 0, text(b"new")) for name in names[50:]]
+    exempt = [*names[::7], (1, b"1"), (0, b"absent"), *[names[3]] * 1000]
+    assert set(mismatches(source, target, exempt=exempt)) == set(names) - set(exempt)
 
 
 def test_rdb_diff_ignores_how_a_score_is_written_and_sees_pending_entries(tmp_path):

@@ -1,11 +1,15 @@
 """A live copy stays equal to its source through flushes, restarts and failovers."""
 
+from contextlib import closing
+
 import pytest
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address, parse_target
 from gossamer.ops.copy.copy_shards import ShardCopy
+from gossamer.ops.copy.foreign_writes import compare_beside
+from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import MARKER
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
@@ -96,6 +100,24 @@ def test_a_forwarded_flush_starts_no_comparison(world, source, is_cluster):
             converges([source], targets)
             assert (0, MARKER) in data(*targets)
     assert not any("comparing" in line for line in running.lines)
+
+
+def test_a_comparison_leaves_out_only_the_keys_that_the_copy_overwrites_meanwhile(
+    source, target, monkeypatch
+):
+    do(source, "SELECT 1", "MSET overwritten 1 deleted 1 namesake 1 appended 1")
+    wait_for = Comparison.wait_for
+
+    def wait_and_write(comparison, live):
+        wait_for(comparison, live)
+        do(source, "SET namesake 2", "SELECT 1", "APPEND appended 2", "DEL deleted", "SET overwritten 2")
+        eventually(lambda: do(target, "GET overwritten") == b"2")
+
+    with copying(source.port, target.port, db=1, into_db=0) as running:
+        do(target, "MSET overwritten 0 deleted 0 namesake 0 appended 0")
+        monkeypatch.setattr(Comparison, "wait_for", wait_and_write)
+        with closing(compare_beside(running.copy, running.copy.applier)) as comparison:
+            assert [name for name, _ in comparison.differing_keys()] == [(0, b"appended"), (0, b"namesake")]
 
 
 def test_only_a_flush_of_the_selected_database_needs_a_repair(source, target):

@@ -53,10 +53,10 @@ def test_a_repair_deletes_nothing_if_the_source_restarts_during_it(source, targe
     fill(source)
     compare = CopyJob.compare
 
-    def restart_and_compare(job):
+    def restart_and_compare(job, *exempt):
         monkeypatch.setattr(CopyJob, "compare", compare)
         source.restart()
-        return compare(job)
+        return compare(job, *exempt)
 
     with copying(source.port, target.port) as running:
         monkeypatch.setattr(CopyJob, "compare", restart_and_compare)

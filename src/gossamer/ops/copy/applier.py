@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Final
 
 from gossamer.ops.common import runtime
@@ -34,6 +34,7 @@ from gossamer.ops.data.destination import check_databases
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.indexes import is_definition
 from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.router import Pipeline, Router, SystemRouter, is_transient
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.surplus import held_keys
@@ -233,6 +234,15 @@ class Applier:
         with self.lock:
             log.add_copied(self.stale)
             return log.pop()
+
+    def pop_overwritten(self, log: ChangeLog) -> Iterator[tuple[int, list[bytes]]]:
+        """The keys that were overwritten or deleted before the iteration begins, with their database in the target."""
+        with self.lock:
+            overwritten, log.overwritten = log.overwritten, KeyLog()
+        with closing(overwritten):
+            for db_index, keys in overwritten.by_database():
+                if self.scope.covers_db(db_index):
+                    yield self.scope.target_db(db_index), keys
 
     def distribute_touched(self) -> None:
         for watcher in self.watchers:

@@ -59,11 +59,6 @@ class ChangeLog:
         for names in self.modified.batches(BATCH_KEYS):
             table.add_all((name, None) for name in names)
 
-    def remove_overwritten_from(self, table: KeyTable, target_db: Callable[[int], int] = int) -> None:
-        """`target_db` gives the table's number for a database of the source."""
-        for db_index, keys in self.overwritten.by_database():
-            table.remove_all(target_db(db_index), keys)
-
     def close(self) -> None:
         self.overwritten.close()
         self.modified.close()

@@ -15,7 +15,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.compare import Comparison
+from gossamer.ops.data.compare import Comparison, Exempt
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
@@ -63,7 +63,7 @@ class CopyJob:
                 self.reported.update(losses.counts)
                 self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
 
-    def compare(self) -> Comparison:
+    def compare(self, exempt: Exempt = ()) -> Comparison:
         """Compare all keys, starting over while slots move or nodes fail. The caller closes the result."""
         deadline_s, scans = 0.0, True
         while True:
@@ -74,7 +74,7 @@ class CopyJob:
                     comparison = Comparison(source, target, self.scope, "keep", self.progress)
                     comparison.compares_protection = False  # its loss is noted, and does not fail a copy
                     on_failure.callback(comparison.close)
-                    comparison.scan()
+                    comparison.scan(exempt)
                     on_failure.pop_all()
                     return comparison
             except (DataError, Unreachable) as error:

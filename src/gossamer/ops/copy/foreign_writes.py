@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
-from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.change_log import ChangeLog
 from gossamer.ops.copy.copy_job import CopyJob
@@ -17,12 +16,8 @@ from gossamer.ops.data.dataset import Name
 
 def compare_beside(job: CopyJob, applier: Applier) -> Comparison:
     """Compare all keys while the copy goes on, except those that it overwrites meanwhile. The caller closes it."""
-    with closing(ChangeLog(applier.finder.names)) as changes:
-        with applier.logging(changes):
-            comparison = job.compare()
-        with cleanup_on_error(comparison.close):
-            changes.remove_overwritten_from(comparison.suspects, job.scope.target_db)
-    return comparison
+    with closing(ChangeLog(applier.finder.names)) as changes, applier.logging(changes):
+        return job.compare(applier.pop_overwritten(changes))
 
 
 def checked_differences(

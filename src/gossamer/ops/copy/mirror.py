@@ -152,9 +152,8 @@ class Mirror:
         with KeyTable() as names:
             with closing(ChangeLog(self.applier.finder.names)) as changes:
                 with self.applier.logging(changes):
-                    comparison = self.job.compare()
+                    comparison = self.job.compare(self.applier.pop_overwritten(changes))
                 with closing(comparison):
-                    changes.remove_overwritten_from(comparison.suspects, self.scope.target_db)
                     differing = comparison.differing_keys()
                     while batch := list(islice(differing, REPAIRED_AT_ONCE)):
                         names.add_all((self.scope.in_source(name), None) for name, _ in batch)

@@ -33,6 +33,7 @@ from gossamer.ops.data.sides import Side
 from gossamer.rdb.analysis.measure import KIND_STREAM
 from gossamer.rdb.transfer.conversion import Losses
 from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.transfer.entry_batches import large_names
 
 MISSING: Final = "keys only in the source"
 EXTRA: Final = "keys only in the target"
@@ -91,6 +92,7 @@ def digest_again(before: Digest | None, entry: Entry | None, reader: KeyReader) 
     return digest_of(entry) if entry else None
 
 
+Exempt = Iterable[tuple[int, list[bytes]]]  # keys that need no comparison, with their database
 Prepare = Callable[[list[Entry]], list[Entry]]
 OnKey = Callable[[Name, str], None]  # gets each key that differs, and how
 
@@ -123,9 +125,7 @@ class SideReader:
                     return
                 self.table.add(prepare(batch) if prepare else batch, self.reader.index)
                 if self.is_live:
-                    self.large |= {
-                        (each.db_index, each.key) for each in batch if len(each.value) >= LARGE_BYTES
-                    }
+                    self.large.update(large_names(batch, LARGE_BYTES))
                 del batch  # a large value is freed before the next one is read
         self.is_read = True
 
@@ -199,8 +199,8 @@ class Comparison:
             return min(self.clocks).now_ms() + CLOCK_TOLERANCE_MS
         return max(*self.source.reader.taken_ms, *self.target.reader.taken_ms) + CLOCK_TOLERANCE_MS
 
-    def scan(self) -> None:
-        """Read the sides that are not read yet, and find the suspects.
+    def scan(self, exempt: Exempt = ()) -> None:
+        """Read the sides that are not read yet, and find the suspects. `exempt` is iterated after the reading.
 
         Live sides are read in threads, so that their servers work at the same time. A stored side (files or a
         backup) is read in the calling thread: it needs only this process's CPU, and replaying a backup's recorded
@@ -213,7 +213,10 @@ class Comparison:
             if not each.is_live and not each.is_read:
                 each.read(others=live)
         self.wait_for(live)
-        self.match()
+        with closing(DigestTable()) as names:
+            for db_index, keys in exempt:
+                names.partitioner.add_names(db_index, keys)
+            self.match(names)
 
     def wait_for(self, live: list[SideReader]) -> None:
         estimates = [part.key_estimate for each in live for part in each.parts]
@@ -227,7 +230,7 @@ class Comparison:
                 self.progress.advance(done - before)
             raise_failure(live)
 
-    def match(self) -> None:
+    def match(self, exempt: DigestTable) -> None:
         """Find the suspects, after both sides were read."""
         ours, theirs = self.source.table, self.target.table
         self.source_keys, self.target_keys = ours.count, theirs.count
@@ -244,7 +247,7 @@ class Comparison:
             each.leads_ms if self.ttl == "shift" else [0] * len(each.leads_ms) for each in self.sides
         )
         with self.progress.showing("matching", ours.count + theirs.count, "keys"):
-            for join in ours.joins(theirs):
+            for join in ours.joins(theirs, exempt):
                 found = join.mismatches(
                     our_leads_ms, their_leads_ms, -1 if self.ttl == "ignore" else CLOCK_TOLERANCE_MS
                 )

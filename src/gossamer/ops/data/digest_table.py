@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -32,21 +32,20 @@ class DigestTable(Partitions):
             raise undecodable(self.partitioner.hasher.key, error) from None
         self.count += len(entries)
 
-    def joins(self, target: DigestTable) -> Generator[Join]:
-        """Each partition of this table, joined by key with the same partition of `target`."""
-        tables = (self, target)
+    def joins(self, target: DigestTable, exempt: DigestTable | None = None) -> Generator[Join]:
+        """Each partition of this table, joined by key with that of `target`. The keys in `exempt` never mismatch."""
+        tables = [self, target] if exempt is None else [self, target, exempt]
         for table in tables:
             table.partitioner.end()
         for partition in range(PARTITIONS):
-            size_bytes = max(table.size_bytes(partition) for table in tables)
+            size_bytes = max(self.size_bytes(partition), target.size_bytes(partition))
             if size_bytes > JOIN_BYTES and self.level + 1 < LEVELS:
-                with (
-                    closing(DigestTable(self.level + 1)) as ours,
-                    closing(DigestTable(self.level + 1)) as theirs,
-                ):
-                    for table, split in zip(tables, (ours, theirs), strict=True):
+                with ExitStack() as stack:
+                    splits = [stack.enter_context(closing(DigestTable(self.level + 1))) for _ in tables]
+                    for table, split in zip(tables, splits, strict=True):
                         for records in table.read(partition):
                             split.partitioner.add_records(records)
-                    yield from ours.joins(theirs)
+                    yield from splits[0].joins(*splits[1:])
             elif size_bytes:
-                yield Join(b"".join(self.read(partition)), b"".join(target.read(partition)))
+                ours, theirs = b"".join(self.read(partition)), b"".join(target.read(partition))
+                yield Join(ours, theirs, () if exempt is None else exempt.read(partition))

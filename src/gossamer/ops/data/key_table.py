@@ -57,9 +57,6 @@ class KeyTable(TemporaryDatabase, AbstractContextManager["KeyTable"]):
         """`add` for many keys."""
         self.executemany(INSERT, [(*name, marshal.dumps(record)) for name, record in records])
 
-    def remove_all(self, db_index: int, keys: Iterable[bytes]) -> None:
-        self.executemany("DELETE FROM keys WHERE db = ? AND key = ?", [(db_index, key) for key in keys])
-
     def count(self) -> int:
         return int(self.execute("SELECT count(*) FROM keys").fetchone()[0])
 

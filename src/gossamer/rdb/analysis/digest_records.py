@@ -12,7 +12,7 @@ Key names are compared in full, not by hash. Equal values have equal digests, un
 encoding that stores its counters.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
@@ -58,6 +58,12 @@ class Partitioner:
         for entry in entries:
             hashes = self.hasher.hash_entry(entry)
             self.add(entry.db_index, entry.key, entry.expire_at_ms, entry.is_protected, part, hashes)
+
+    def add_names(self, db_index: i64, keys: list[bytes]) -> None:
+        """Add a record without a value for each key."""
+        hashes = ContentHasher()
+        for key in keys:
+            self.add(db_index, key, -1, False, 0, hashes)
 
     def add(
         self,
@@ -151,11 +157,15 @@ def _key_at(records: bytes, at: i64) -> bytes:
 
 @final
 class Join:
-    """Pairs the records of one partition of each side by name. A record is paired at most once."""
+    """Pairs the records of one partition of each side by name. A record is paired at most once.
 
-    def __init__(self, source: bytes, target: bytes) -> None:
+    `exempt` has chunks of records whose keys are no mismatches. Only one chunk is in memory at a time.
+    """
+
+    def __init__(self, source: bytes, target: bytes, exempt: Iterable[bytes]) -> None:
         self.source: bytes = source
         self.target: bytes = target
+        self.exempt: Iterable[bytes] = exempt
         self.count: i64 = 0  # the records that were visited
         slots: i64 = 16
         while slots * 20 < len(source):  # at least two slots for each record
@@ -244,7 +254,16 @@ class Join:
                 tag = int(read_i64_le(source, ours + _TAG))
                 found.append((db_index, _key_at(source, ours), _digest_at(source, ours), None, tag, 0))
             slot += 1
-        return found
+        return self._without_exempt(found) if found else found
+
+    def _without_exempt(self, found: list[Mismatch]) -> list[Mismatch]:
+        names = {(each[0], each[1]) for each in found}
+        for records in self.exempt:
+            at: i64 = 0
+            while at < len(records):
+                names.discard((int(load(records, at + _DATABASE, 4)), _key_at(records, at)))
+                at += load(records, at, 4)
+        return [each for each in found if (each[0], each[1]) in names]
 
     def _is_equal(
         self, ours: i64, theirs: i64, our_leads_ms: list[int], their_leads_ms: list[int], tolerance_ms: i64

@@ -24,6 +24,11 @@ def keys_of(entries: list[Entry]) -> list[bytes]:
     return [entry.key for entry in entries]
 
 
+def large_names(entries: list[Entry], least_bytes: i64) -> list[tuple[int, bytes]]:
+    """The database and the key of each entry whose value has at least that size."""
+    return [(int(entry.db_index), entry.key) for entry in entries if i64(len(entry.value)) >= least_bytes]
+
+
 def of_types(entries: list[Entry], value_types: list[int]) -> list[Entry]:
     found: list[Entry] = []
     for entry in entries:
