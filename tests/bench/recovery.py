@@ -286,7 +286,7 @@ class Recovery:
 
     def verify(self) -> Iterator[Row]:
         job = finished([*TOOL, "backup", "verify", self.store], output=(output := self.directory / "verdict"))
-        if f"restored {self.keys:,} keys" not in output.read_text():
+        if f"restored {self.keys} keys" not in output.read_text():
             raise RuntimeError(f"backup verify: {output.read_text()}")
         yield self.row("`backup verify`", [job], 4)
 
