@@ -10,26 +10,12 @@ from __future__ import annotations
 import gc
 import signal
 import sys
-import time
 
-from gossamer.base.clock import Clock
 from gossamer.base.compat import REDIS_72
+from gossamer.server.clock import FrozenWallClock
 from gossamer.server.log import Log
 from gossamer.server.main import read_configuration, set_up_process
 from gossamer.server.server import Server
-
-
-class FrozenWallClock(Clock):
-    """A clock whose monotonic time advances as usual, while its wall time stays fixed."""
-
-    def __init__(self, unix_ms: int) -> None:
-        self.frozen_us = unix_ms * 1000
-        self.now_us()
-
-    def now_us(self) -> int:
-        now_us = time.monotonic_ns() // 1000
-        self.steps_us = self.frozen_us - now_us
-        return now_us
 
 
 def main(unix_ms: int, directives: list[str]) -> int:

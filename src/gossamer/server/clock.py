@@ -76,6 +76,21 @@ class SystemClock(Clock):
 
 
 @final
+class FrozenWallClock(Clock):
+    """A clock whose monotonic time advances as usual, while its wall time stays fixed."""
+
+    def __init__(self, unix_ms: i64) -> None:
+        self.system: SystemClock = SystemClock()
+        self.frozen_us: i64 = unix_ms * 1000
+        self.now_us()
+
+    def now_us(self) -> i64:
+        now_us: i64 = self.system.wake_us()
+        self.steps_us = self.frozen_us - now_us
+        return now_us
+
+
+@final
 class SystemDelay:
     """Sleeps, for the directives that deliberately slow a server down. A delay of -N sleeps 1 us once in N calls."""
 
