@@ -72,9 +72,11 @@ def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value,
     If releases would read a stream's payload differently (rdb/packed/ambiguous.py), an empty stream is restored
     instead and then filled by commands.
     """
+    if not session.listener.wants_effects():
+        return
     version = propagated_version(session.limits.compat.dump_version)
     is_too_new = argv[3][0] > TYPE_ARRAY or not includes(version, argv[3][-10])
-    is_ambiguous: bool = session.listener.wants_effects() and form_of_payload(argv[3]) != UNKNOWN
+    is_ambiguous: bool = form_of_payload(argv[3]) != UNKNOWN
     if absolute_ms == 0 and not is_too_new and not is_ambiguous:
         return
     argv = argv[:]
@@ -82,7 +84,7 @@ def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value,
     if is_ambiguous and isinstance(value, Stream):
         argv[3] = dump_payload(Stream(), VERSION_OLDEST_WRITTEN)
         filling = list(stream_commands(argv[1], value))
-    elif (is_too_new or is_ambiguous) and session.listener.wants_effects():
+    elif is_too_new or is_ambiguous:
         if is_ambiguous or version < VERSION_WITH_SET_LISTPACK or argv[3][0] > TYPE_STREAM_LISTPACKS_3:
             argv[3] = own_payload(session, value, version)
         else:  # that version has the same encoding
@@ -188,7 +190,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
         db.store_with_expire(key, value, expire_ms)
     if options.idle_seconds >= 0 or options.frequency >= 0:
         db.set_access_field(key, restored_field(options.idle_seconds, options.frequency, session.state))
-    propagate_restore(session, argv, value, 0 if options.absolute_ttl else expire_ms)
+    propagate_restore(session, argv, value, i64(0) if options.absolute_ttl else expire_ms)
     session.changed(key, NOTIFY_GENERIC, b"restore")
     session.replaced(db, key, old_type, b"string" if isinstance(value, bytes) else value.type_name())
     session.reply.ok()
