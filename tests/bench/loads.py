@@ -159,6 +159,11 @@ def visitors(count: int) -> list[str]:
     return [f"PFADD {EACH} " + " ".join(f"{SERIAL}:{number}" for number in range(count))]
 
 
+def scored_members(first: int, count: int) -> str:
+    rng = random.Random(first)
+    return f"ZADD scores:{first} " + " ".join(f"{rng.random()} member:{first + n}" for n in range(count))
+
+
 def script(name: str, arguments: str) -> str:
     return f"EVALSHA {hashlib.sha1(SCRIPTS[name].encode()).hexdigest()} 1 {arguments}"
 
@@ -234,6 +239,13 @@ FURTHER_LOADS = (
         [f"PFADD {ANY} user:{ROUND}", f"PFCOUNT {SAME}"],
         visitors(100),
         50_000,
+    ),
+    Load(
+        "ZINTERSTORE of 1,000 members each, 50 in common",
+        [f"ZINTERSTORE {OWN} 2 scores:0 scores:950"],
+        [scored_members(first, 1000) for first in (0, 950)],
+        2,
+        clients=10,
     ),
     Load("dense PFMERGE", [f"PFMERGE {OWN}:all {ANY} {ANY}"], visitors(4000), 200),
     Load("dense PFCOUNT of three", [f"PFCOUNT {ANY} {ANY} {ANY}"], visitors(4000), 200),

@@ -2,6 +2,7 @@
 
 from typing import Final, final
 
+from librt.strings import BytesWriter, read_f64_le
 from librt.vecs import vec
 from mypy_extensions import i64, mypyc_attr
 
@@ -12,7 +13,14 @@ from gossamer.commands.arguments import double_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zset_ranges import reply_scored, store_result
-from gossamer.datatypes.packed_table import PackedTable, common_keys, keys_in, prefetch_buckets
+from gossamer.datatypes.packed_table import (
+    PackedTable,
+    common_keys,
+    have_similar_sizes,
+    keys_by_presence,
+    keys_in,
+    prefetch_buckets,
+)
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.zsets import NO_SCORE, ZSet, order_of, picked
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX, WRONGTYPE
@@ -244,10 +252,14 @@ class Combination:
     def intersect(self) -> None:
         sources = self.smallest_first()
         first = sources[0]
-        members, scores = first.entries()
-        for i in range(i64(len(members))):
-            scores[i] = number(self.weighted(first, scores[i]))
-        for source in sources[1:]:
+        done: i64 = 2 if len(sources) > 1 and can_compare_buckets(first, sources[1]) else 1
+        if done == 2:
+            members, scores = self.intersect_tables(first, sources[1])
+        else:
+            members, scores = first.entries()
+            for i in range(i64(len(members))):
+                scores[i] = number(self.weighted(first, scores[i]))
+        for source in sources[done:]:
             others = source.scores_of(members)
             common = list_with_room(len(members))
             for i in range(i64(len(members))):
@@ -258,6 +270,18 @@ class Combination:
             members = common
         self.members = members
         self.scores = resized(scores, len(members))
+
+    def intersect_tables(self, first: Source, second: Source) -> tuple[list[bytes], vec[float]]:
+        """The intersection of two large sorted sets. It copies no member that only one of them has, and hashes none."""
+        assert first.table is not None and second.table is not None
+        words = BytesWriter()
+        members = keys_by_presence(first.table, second.table, True, first.length, words)
+        pairs = words.getvalue()
+        scores = vec[float]([0.0] * len(members))
+        for i in range(i64(len(members))):
+            own = number(self.weighted(first, read_f64_le(pairs, 16 * i)))
+            scores[i] = aggregated(self.aggregate, own, self.weighted(second, read_f64_le(pairs, 16 * i + 8)))
+        return members, scores
 
     def count_common(self) -> i64:
         """The size of the intersection, up to the limit. Two hash tables are compared bucket by bucket."""
@@ -298,6 +322,12 @@ class Combination:
             members = without_found(members, scores, found)
         self.members = members
         self.scores = resized(scores, len(members))
+
+
+def can_compare_buckets(small: Source, large: Source) -> bool:
+    if small.zset is None or large.zset is None or small.table is None or large.table is None:
+        return False
+    return have_similar_sizes(small.table, large.table)
 
 
 def without_found(members: list[bytes], scores: vec[float], found: vec[float]) -> list[bytes]:

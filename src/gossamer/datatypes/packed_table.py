@@ -818,15 +818,23 @@ def common_keys(small: PackedTable, large: PackedTable) -> list[bytes]:
     return keys_by_presence(small, large, True, small.count)
 
 
-def keys_by_presence(small: PackedTable, large: PackedTable, present: bool, enough: i64) -> list[bytes]:
+def have_similar_sizes(small: PackedTable, large: PackedTable) -> bool:
+    return len(large.buckets) <= SIZES_APART_MAX * len(small.buckets)
+
+
+def keys_by_presence(
+    small: PackedTable, large: PackedTable, present: bool, enough: i64, words: BytesWriter | None = None
+) -> list[bytes]:
     """The keys of `small` that `large` has (`present`) or lacks. Despite the names, either table may be larger.
 
-    The search ends with the bucket in which it has found `enough`.
+    The search ends with the bucket in which it has found `enough`. If the tables have similar sizes and payloads of
+    eight bytes, `words` can take those of each common key: first that in `small`, then that in `large`.
     """
     common: list[bytes] = []
     count: i64 = len(small.buckets)
     index: i64 = 0
-    if len(large.buckets) > SIZES_APART_MAX * count:
+    if not have_similar_sizes(small, large):
+        assert words is None
         while index < count and len(common) < enough:
             keys = list_with_room(2 * ENTRIES_PER_BUCKET)
             keys_in(small, index, keys)
@@ -846,7 +854,7 @@ def keys_by_presence(small: PackedTable, large: PackedTable, present: bool, enou
             first = large.bucket_of(index)
             if span > large.mask + 1 or first >= large.split:
                 step = len(large.buckets)  # one bucket only
-        collect_common(small, lent(small.buckets[index]), large, first, step, present, common)
+        collect_common(small, lent(small.buckets[index]), large, first, step, present, common, words)
         index += 1
     return common
 
@@ -859,39 +867,48 @@ def collect_common(
     step: i64,
     present: bool,
     common: list[bytes],
+    words: BytesWriter | None,
 ) -> None:
     """Append the keys of one bucket that are, or are not, in the other table's buckets `first`, `first + step` ..."""
     count: i64 = len(large.buckets)
     slot: i64 = 0
     entry: i64 = len(bucket)
     while slot < entry:
+        end = entry
         entry -= entry_bytes(bucket, slot)
+        at: i64 = first
+        other_end: i64 = 0  # of the key's entry in the other table's bucket `at`
         if bucket[entry + 1] & META_KEY_OBJECT:
-            key = small.key_at(bucket, entry)
-            if large.find(key) == present:
-                common.append(key)
+            if large.find(small.key_at(bucket, entry)):
+                at = large.at_bucket
+                other_end = large.at_end
         else:
             start = key_start(bucket, entry, 0)
-            length: i64 = bucket[entry]
-            at: i64 = first
-            while at < count and not bucket_has(lent(large.buckets[at]), bucket[slot], bucket, start, length):
+            while at < count:
+                other_end = end_of_key(lent(large.buckets[at]), bucket[slot], bucket, start, bucket[entry])
+                if other_end != 0:
+                    break
                 at += step
-            if (at < count) == present:
-                common.append(cut(bucket, start, start + length))
+        if (other_end != 0) == present:
+            common.append(small.key_at(bucket, entry))
+            if words is not None:
+                write_i64_le(words, read_i64_le(bucket, end - 8))
+                write_i64_le(words, read_i64_le(lent(large.buckets[at]), other_end - 8))
         slot += DIRECTORY_SLOT_BYTES
 
 
-def bucket_has(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) -> bool:
-    """Whether a bucket has an entry whose key is data[start:start+length]."""
+def end_of_key(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) -> i64:
+    """The end of the bucket's entry whose key is data[start:start+length]; 0 if there is none."""
     slot: i64 = 0
     entry: i64 = len(bucket)
     while slot < entry:
+        end = entry
         entry -= entry_bytes(bucket, slot)
         if bucket[slot] == tag and bucket[entry] == length and not bucket[entry + 1] & META_KEY_OBJECT:
             if same_bytes(bucket, key_start(bucket, entry, 0), data, start, length):
-                return True
+                return end
         slot += DIRECTORY_SLOT_BYTES
-    return False
+    return 0
 
 
 # ------------------------------------------------------------------------------------------------------------
