@@ -30,7 +30,7 @@ OPTIONS = (
     "--compress-pos=no",
     "--vgdb=no",
 )
-FORKLESS = ("--bgsave-default-method", "forkless")  # a forked child would be counted too
+KEEP_TITLE = ("--set-proc-title", "no")  # the title would overwrite Valgrind's options, which a forked child reads
 
 
 @dataclass(frozen=True)
@@ -77,9 +77,7 @@ class CountedServer(BenchmarkServer):
     start_poll_s = 0.1
 
     def __init__(self, install: Path, arguments: Sequence[str] = ()) -> None:
-        directives = (install / "gossamer" / "config" / "directives.py").read_text(encoding="utf-8")
-        method = FORKLESS if "bgsave-default-method" in directives else ()
-        super().__init__(SUBJECT, [], [*method, *arguments])
+        super().__init__(SUBJECT, [], [*KEEP_TITLE, *arguments])
         environment = {
             "PYTHONPATH": install,
             "PYTHONHASHSEED": 0,

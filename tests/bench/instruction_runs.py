@@ -223,4 +223,6 @@ def count_rows(install: Path, rows: Sequence[Row]) -> dict[str, Counts | str]:
                     results[row.name] = count_row(servers, row)
                 except LoadFailed as failure:
                     results[row.name] = str(failure)
+                if len(results) % 50 == 0:
+                    print(f"{install}: {len(results)} of {len(rows)} rows", flush=True)
     return results

@@ -16,7 +16,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import geometric_mean
 
@@ -31,6 +31,7 @@ ROW_LIMIT = 1.05
 MEAN_LIMIT = 1.01
 FIGURES = ("instructions", "system_calls")
 FUNCTIONS_SHOWN = 5
+RECOUNT_FACTOR = 8
 
 
 @dataclass(frozen=True)
@@ -97,6 +98,24 @@ def compare(old_install: Path, new_install: Path, rows: Sequence[Row]) -> tuple[
     return comparisons, errors
 
 
+def compare_twice(
+    old_install: Path, new_install: Path, rows: Sequence[Row]
+) -> tuple[list[Comparison], list[str]]:
+    """compare(), with a second and longer count of the rows that seem slower, on new servers.
+
+    A short row can coincide with a step of Lua's garbage collector, or with a growth of the heap, in one server only.
+    """
+    comparisons, errors = compare(old_install, new_install, rows)
+    longer = [
+        replace(each.row, rounds=RECOUNT_FACTOR * each.row.rounds) for each in comparisons if each.is_slower()
+    ]
+    if not longer:
+        return comparisons, errors
+    print(f"counting {len(longer)} rows again", flush=True)
+    recounted, later_errors = compare(old_install, new_install, longer)
+    return [each for each in comparisons if not each.is_slower()] + recounted, errors + later_errors
+
+
 def report(comparisons: Sequence[Comparison]) -> list[str]:
     """Print all rows, the worst last. Returns the limits that are exceeded."""
     print(f"{'instructions':>27} {'system calls':>21}  per request: before, now, and the change")
@@ -135,7 +154,7 @@ def main() -> None:
     for install in installs:
         if not any(install.glob("gossamer__mypyc.*")):
             sys.exit(f"{install} has no compiled Gossamer")
-    comparisons, failures = compare(*installs, rows)
+    comparisons, failures = compare_twice(*installs, rows)
     failures += report(comparisons) if comparisons else ["no row was compared"]
     if failures:
         sys.exit("\n".join(f"FAILED {failure}" for failure in failures))
