@@ -264,3 +264,11 @@ def test_a_change_is_reported_if_and_only_if_the_key_changed(
         assert (dirty != caller.state.dirty) == bool(caller.modified)
         if not name.endswith("STORE"):  # an equal result is stored again, and reported as a change
             assert changed == set(caller.modified)
+
+
+@pytest.mark.parametrize("other_size", [400, 4000])
+def test_sintercard_of_two_hash_tables_stops_at_its_limit(caller, other_size):
+    caller.call("SADD", "one", *[f"m{number}" for number in range(300)])
+    caller.call("SADD", "other", *[f"m{200 + number}" for number in range(other_size)])
+    counts = [caller.line(f"SINTERCARD 2 one other LIMIT {limit}") for limit in (1, 5, 99, 100, 101, 0)]
+    assert counts == [1, 5, 99, 100, 100, 100]

@@ -271,3 +271,17 @@ def test_combinations_of_inputs_of_any_size_follow_their_definitions(
         assert [caller.call("ZSCORE", "d", name) for name in ordered] == flat[1::2]
     for limit in (0, 1, 17, 1000):
         assert caller.line(f"ZINTERCARD {keys} LIMIT {limit}") == min(len(common), limit or len(common))
+
+
+@pytest.mark.parametrize(("aggregate", "function"), [("SUM", sum), ("MIN", min), ("MAX", max)])
+def test_each_large_input_of_an_intersection_keeps_its_own_weight(caller, aggregate, function):
+    for number in range(400):
+        name = b"m%d" % number * (90 if number % 7 == 0 else 1)
+        caller.call("ZADD", "larger", str(number), name)
+        if number >= 200:
+            caller.call("ZADD", "smaller", str(1000 - number), name)
+    reply = caller.line(f"ZINTER 2 larger smaller WEIGHTS 3 1 AGGREGATE {aggregate} WITHSCORES")
+    assert dict(zip(reply[::2], map(int, reply[1::2]), strict=True)) == {
+        b"m%d" % number * (90 if number % 7 == 0 else 1): function([3 * number, 1000 - number])
+        for number in range(200, 400)
+    }

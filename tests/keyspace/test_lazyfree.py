@@ -133,3 +133,12 @@ def test_long_strings_are_freed_later_but_do_not_pile_up(database: Database) -> 
         database.set_string(b"k", string, 0, False)
         database.delete(b"k")
         assert database.state.lazyfree.pending() == min(queued, FEW_STRINGS)
+
+
+def test_flushing_an_empty_or_small_database_queues_nothing(database):
+    lazyfree = database.state.lazyfree
+    database.clear()
+    database.set_string(b"key", b"x" * 200, 0, False)
+    database.clear()
+    assert (database.size(), lazyfree.pending(), lazyfree.is_urgent()) == (0, 0, False)
+    assert lazyfree.freed_objects == 1
