@@ -17,6 +17,7 @@ SCALE = 200  # a load has this many times fewer keys, and as much less memory
 FEWEST_KEYS = 10
 LOAD_REQUESTS = 480
 LOAD_BYTES = 200_000  # a load with long requests sends fewer
+BATCH_BYTES = 60_000  # more would not fit in the socket, and the number of reads would vary
 COMMAND_PASSES = 32  # through a row's requests, each with other members
 
 
@@ -60,6 +61,7 @@ def each_encoded(*requests: str) -> tuple[bytes, ...]:
 def load_row(load: Load, pipeline: int) -> Row:
     clients = max(1, load.clients // 5)
     count = min(LOAD_REQUESTS, LOAD_BYTES // len(load.requests[-1]))
+    pipeline = max(1, min(pipeline, BATCH_BYTES // len(load.requests[-1])))
     return Row(
         f"{load.name}, pipeline {pipeline}",
         each_encoded(*load.requests),
