@@ -30,7 +30,8 @@ OPTIONS = (
     "--compress-pos=no",
     "--vgdb=no",
 )
-KEEP_TITLE = ("--set-proc-title", "no")  # the title would overwrite Valgrind's options, which a forked child reads
+# The title would overwrite Valgrind's options, which a forked child reads.
+KEEP_TITLE = ("--set-proc-title", "no")
 
 
 @dataclass(frozen=True)

@@ -115,3 +115,12 @@ def test_no_string_grows_beyond_the_limit(command: str) -> None:
     with pytest.raises(Exception, match="string exceeds maximum allowed size"):
         caller.line(command)
     assert caller.call("STRLEN", "k") == 999_999
+
+
+@pytest.mark.parametrize("size", [510, 511, 1000, 2046, 2047])
+def test_an_appended_string_of_any_length_can_be_overwritten_and_extended(caller, size):
+    caller.call("SET", "k", "x" * size)
+    caller.call("APPEND", "k", "y")
+    assert caller.call("SETRANGE", "k", "0", "H") == size + 1
+    assert caller.call("SETRANGE", "k", str(size + 2), "z") == size + 3
+    assert caller.call("GET", "k") == b"H" + b"x" * (size - 1) + b"y\0z"

@@ -10,6 +10,8 @@ from support import servers
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 
+pytestmark = pytest.mark.processes
+
 VADD = "VADD set VALUES 2 1 2 element".split()
 CREATE = "FT.CREATE index SCHEMA v VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2".split()
 # Takes the place of a library. While a server's directory has the file `closed`, its import does not end.

@@ -506,7 +506,7 @@ class Database:
             self.keep_access()
             table.set_found_head(KIND_STRING_RAW | table.at_meta & META_ARENA, table.at_expire)
             return size
-        if size < BUFFER_MIN_BYTES and end < BUFFER_MIN_BYTES:
+        if max(size, end) < BUFFER_MIN_BYTES and table.at_meta & META_KIND <= KIND_LAST_STRING:
             value = overwritten(self.table.found_payload(), offset, piece)
             self.replace_found_string(key, KIND_STRING_RAW, value, self.table.at_expire)
             return len(value)
