@@ -221,20 +221,8 @@ class Evictor:
                 return False
             while self.pool:
                 if self.evict_best(policy):
-                    self.prefetch_victims()
                     return True
         return False
-
-    def prefetch_victims(self) -> None:
-        """Fetch the likely next victim's cell, which a new value will take, and the page of the victim after it."""
-        last: i64 = i64(len(self.pool)) - 1
-        if last > 0:
-            arena = self.arena_of(self.pool[last])
-            if arena is not None:
-                arena.prefetch_value(self.pool[last].handle)
-            arena = self.arena_of(self.pool[last - 1])
-            if arena is not None:
-                arena.prefetch_page(self.pool[last - 1].handle)
 
     def evict_best(self, policy: i64) -> bool:
         """Take the best candidate from the pool; False if it may no longer be evicted."""
