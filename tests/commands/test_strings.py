@@ -118,7 +118,8 @@ def test_no_string_grows_beyond_the_limit(command: str) -> None:
 
 
 @pytest.mark.parametrize("size", [510, 511, 1000, 2046, 2047])
-def test_an_appended_string_of_any_length_can_be_overwritten_and_extended(caller, size):
+def test_an_appended_string_of_any_length_can_be_overwritten_and_extended(size):
+    caller = Caller((strings.COMMANDS,))
     caller.call("SET", "k", "x" * size)
     caller.call("APPEND", "k", "y")
     assert caller.call("SETRANGE", "k", "0", "H") == size + 1
