@@ -119,7 +119,11 @@ def test_keys_that_were_copied_moved_and_restored_never_change_together(
         rewritten(*argv)
     assert {key: rewritten.content(key) for key in rewritten.db.keys()} == model
     server("DEL", *model)
-    assert server.db.values_bytes == 0 and not any(server.db.table.arena.pages)
+    arena = server.db.table.arena
+    assert server.db.values_bytes == 0 and arena.count == 0
+    left = [row for row in arena.classes if row and row.count]
+    assert all(row.count == 1 and row.hole >= 0 for row in left)  # a free cell for the next value
+    assert sum(map(bool, arena.pages)) == len(left)
 
 
 def everything(server: Server) -> dict:
