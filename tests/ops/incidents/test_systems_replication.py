@@ -429,6 +429,7 @@ def test_a_restarted_replica_and_past_errors_are_healthy(stack, product):
 def test_a_stream_reader_and_a_replica_that_only_we_cannot_reach_are_healthy(stack, product):
     primary, replica = replicated(stack, product)
     reader = stack.enter_context(primary.client())
+    reader.call("PING")  # a server refuses PSYNC while it still owes the reply to the login
     reader.socket.sendall(b"PSYNC ? -1\r\n")
     wait_until(lambda: primary.info()["connected_slaves"] == "2")
     check_healthy([at(primary), "--allowed-peers", at(primary)], writing(stack, primary))
