@@ -4,6 +4,7 @@ import shutil
 import socket
 import ssl
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -96,6 +97,27 @@ def test_a_rejected_client_certificate_is_recognized_if_sending_fails_first(tls)
         with pytest.raises(Unreachable, match="certificate required") as caught:
             channel.send_bytes(b"*1\r\n$4\r\nPING\r\n" * 10_000)
     assert needs_operator(caught.value)
+
+
+@pytest.mark.processes
+def test_a_tls_server_may_stall_for_longer_than_a_connection_may_take(tls, monkeypatch):
+    """As Redis and Valkey do again and again while they replicate themselves."""
+    monkeypatch.setattr("gossamer.ops.common.channel.TIMEOUT_S", 0.5)
+    directory = Path(tls[1]).parent
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(directory / "server.crt", directory / "server.key")
+
+    def serve():
+        time.sleep(0.7)
+        with context.wrap_socket(listener.accept()[0], server_side=True) as client:
+            client.recv(100)
+            time.sleep(0.7)
+            client.sendall(b":1\r\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        pool.submit(serve)
+        with Connection(Address(*listener.getsockname()), Access(tls=Tls(verifies=False))) as connection:
+            assert connection.call("DBSIZE") == 1
 
 
 @pytest.mark.parametrize("answer", [None, b"", b"-ERR unknown command\r\n"])

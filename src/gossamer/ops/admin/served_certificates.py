@@ -8,7 +8,7 @@ from contextlib import closing
 from dataclasses import replace
 
 from gossamer.ops.common import runtime
-from gossamer.ops.common.channel import TIMEOUT_S, Channel
+from gossamer.ops.common.channel import Channel
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.system_nodes import InspectedServer
@@ -30,7 +30,7 @@ def handshake(address: Address, access: Access) -> bytes:
 
     if address.path:
         raise Unreachable(address, "name the server by its host, not by its socket")
-    with closing(Channel(address, access, TIMEOUT_S)) as channel:
+    with closing(Channel(address, access)) as channel:
         certificate = channel.socket.getpeercert(True) if isinstance(channel.socket, ssl.SSLSocket) else None
     if not certificate:
         raise Unreachable(address, "it presents no certificate")

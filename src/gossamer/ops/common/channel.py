@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from gossamer.ops.common.tunnel import Tunnel
 
 TIMEOUT_S: Final = 5.0
+# A Redis or Valkey replica takes a TLS session ticket for its primary's reply, and blocks for up to 5 s to read it. If
+# it replicates itself, that recurs within a second, so one handshake of ours can span two such stalls.
+TLS_TIMEOUT_S: Final = 12.0
 TUNNEL_TIMEOUT_S: Final = 20.0  # ssh has to log in first
 TIMED_OUT: Final = "no answer in time"
 CLOSED: Final = "the connection is closed"
@@ -73,7 +76,8 @@ def embedded_hint(address: Address) -> str:
 class Channel:
     """An open connection. Once it has failed, it is closed."""
 
-    def __init__(self, address: Address, access: Access, timeout_s: float) -> None:
+    def __init__(self, address: Address, access: Access, timeout_s: float | None = None) -> None:
+        """`timeout_s` replaces the default time limits, both to connect and for each answer."""
         if not access.allows(address):
             from gossamer.base.peers import NOT_ALLOWED
 
@@ -85,11 +89,12 @@ class Channel:
         # The commands that this server flags as read-only, such as a module's.
         self.other_reads: set[bytes] = set()
         self.tunnel: Tunnel | None = None
-        self.timeout_s = timeout_s
+        self.connect_timeout_s = TIMEOUT_S if timeout_s is None else timeout_s
+        self.timeout_s = TLS_TIMEOUT_S if timeout_s is None and access.tls else self.connect_timeout_s
         self.has_received = False
-        self.socket = self.connect(timeout_s)
+        self.socket = self.connect(self.connect_timeout_s)
         try:
-            self.wait_for_tunnel(timeout_s)
+            self.wait_for_tunnel(self.timeout_s)
         except BaseException:
             self.close()
             raise
@@ -145,6 +150,8 @@ class Channel:
         names = server_names(self.address, tls)
         for name in names:
             plain = self.open_socket(timeout_s)
+            if self.tunnel is None:
+                plain.settimeout(self.timeout_s)
             try:
                 sock = context.wrap_socket(plain, server_hostname=name)
             except OSError as error:

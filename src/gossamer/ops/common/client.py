@@ -19,7 +19,6 @@ from gossamer.base.errors import ProtocolError
 from gossamer.base.info import info_fields
 from gossamer.ops.common.channel import READ_BYTES as READ_BYTES
 from gossamer.ops.common.channel import REPLY_LIMIT_BYTES as REPLY_LIMIT_BYTES
-from gossamer.ops.common.channel import TIMEOUT_S as TIMEOUT_S
 from gossamer.ops.common.channel import Channel, unread_bytes
 from gossamer.ops.common.channel import Unreachable as Unreachable
 from gossamer.ops.common.channel import reason_of as reason_of
@@ -93,7 +92,9 @@ def encode(words: Iterable[Word]) -> bytes:
 class Connection(Channel):
     """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused."""
 
-    def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
+    def __init__(
+        self, address: Address, access: Access | None = None, timeout_s: float | None = None
+    ) -> None:
         self.reader = ReplyReader(REPLY_LIMIT_BYTES)
         self.pushes: list[list[object]] = []  # push messages of the server
         self.login = ("", "")  # the user and the password that the server accepted
@@ -156,7 +157,7 @@ class Connection(Channel):
                     raise login_error(refused, access.password) from None
             self.close()  # some services end the connection after a refusal
             self.reader = ReplyReader(REPLY_LIMIT_BYTES)
-            self.socket = self.connect(self.timeout_s)
+            self.socket = self.connect(self.connect_timeout_s)
             self.wait_for_tunnel(self.timeout_s)
 
     def authenticate(self, user: str, password: str) -> None:

@@ -14,7 +14,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.common.channel import TIMEOUT_S, Channel, Unreachable
+from gossamer.ops.common.channel import Channel, Unreachable
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.sampling.samples import NodeSample
@@ -55,9 +55,7 @@ def presented(channel: Channel) -> dict[str, str]:
 def handshake(address: Address, access: Access) -> dict[str, str]:
     """Sends no request, and so no password: an expired certificate is accepted. Raises Unreachable."""
     assert access.tls is not None
-    with closing(
-        Channel(address, replace(access, tls=replace(access.tls, verifies=False)), TIMEOUT_S)
-    ) as channel:
+    with closing(Channel(address, replace(access, tls=replace(access.tls, verifies=False)))) as channel:
         return presented(channel)
 
 
