@@ -2,12 +2,14 @@
 
 import os
 import stat
+import struct
 import sys
 
 import pytest
 
 from gossamer.base.disk import Disk
 from gossamer.server.config_backend import FileSystemBackend
+from support.servers import ServerProcess
 
 
 def test_a_replaced_file_leaves_no_temporary_file_behind(tmp_path):
@@ -50,9 +52,67 @@ def test_patterns_are_expanded_in_order_and_plain_paths_are_not_looked_up(tmp_pa
     assert FileSystemBackend().expand(b"/no/such*") == []
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="files have no mode")
-def test_a_private_file_stays_private(tmp_path):
-    path = tmp_path / "redis.conf"
-    path.touch(0o600)
+@pytest.fixture
+def path(tmp_path):
+    """An existing file, while the umask is 022."""
+    if sys.platform == "win32":
+        pytest.skip("files have no mode")
+    umask = os.umask(0o022)
+    (tmp_path / "redis.conf").touch()
+    yield tmp_path / "redis.conf"
+    os.umask(umask)
+
+
+def rewritten_mode(path, mode):
+    path.chmod(mode)
     FileSystemBackend().replace_file(bytes(path), b"requirepass secret\n")
-    assert (path.read_bytes(), stat.S_IMODE(path.stat().st_mode)) == (b"requirepass secret\n", 0o600)
+    assert path.read_bytes() == b"requirepass secret\n"
+    return stat.S_IMODE(path.stat().st_mode)
+
+
+@pytest.mark.parametrize("mode", [0o600, 0o640, 0o644], ids=oct)
+def test_a_file_keeps_its_mode_despite_a_leftover_temporary_file(path, mode):
+    path.with_name(f"{path.name}-{os.getpid()}.tmp").touch()
+    assert rewritten_mode(path, mode) == mode
+
+
+def test_the_umask_narrows_the_mode(path):
+    os.umask(0o077)
+    assert rewritten_mode(path, 0o644) == 0o600
+
+
+@pytest.mark.parametrize(
+    ("group", "mode", "expected"),
+    [
+        (-1, 0o600, 0o600),
+        (-1, 0o640, 0o640),
+        (5678, 0o640, 0o600),
+        (5678, 0o604, 0o600),
+        (5678, 0o644, 0o644),
+    ],
+)
+def test_nobody_gains_access_to_the_file_of_another_owner(path, group, mode, expected):
+    try:
+        os.chown(path, 1234, group)
+    except OSError:
+        pytest.skip("needs root")
+    assert rewritten_mode(path, mode) == expected
+
+
+def test_the_mask_of_an_acl_does_not_become_the_rights_of_the_group(path):
+    # user::rw-, user:1234:r--, group::---, mask::r--, other::---
+    entries = [(1, 6, -1), (2, 4, 1234), (4, 0, -1), (16, 4, -1), (32, 0, -1)]
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *each) for each in entries)
+    try:
+        os.setxattr(path, "system.posix_acl_access", acl)
+    except (AttributeError, OSError):
+        pytest.skip("the file system has no POSIX ACLs")
+    assert rewritten_mode(path, 0o640) == 0o600
+
+
+@pytest.mark.processes
+def test_acl_save_keeps_the_mode(path):
+    path.chmod(0o640)
+    with ServerProcess("gossamer", ["--aclfile", str(path)]) as server:
+        assert server.value("ACL", "SAVE") == b"OK"
+    assert path.read_bytes() and stat.S_IMODE(path.stat().st_mode) == 0o640

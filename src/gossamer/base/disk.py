@@ -92,6 +92,10 @@ class Disk:
         """Like `create`, for a file that only its owner may read."""
         return self.create(name)
 
+    def create_replacement(self, name: str, original: str) -> OutputFile:
+        """Like `create`, for a file that will replace `original`, and must not give more users access than that."""
+        return self.create(name)
+
     def create_scratch(self, prefix: str) -> ScratchFile:
         """`prefix` begins the name that the file has for a moment, and that tools such as lsof show."""
         raise NotImplementedError

@@ -4,7 +4,9 @@ The steps are: write a temporary file, fsync it, rename it, fsync the directory.
 bring back the old content; after it the new content is durable.
 """
 
-from gossamer.base.disk import Disk
+from collections.abc import Callable
+
+from gossamer.base.disk import Disk, OutputFile
 
 
 def directory_of(name: str) -> str:
@@ -26,14 +28,16 @@ def read_file(disk: Disk, name: str, limit_bytes: int) -> bytes | None:
         file.close()
 
 
-def replace_file(disk: Disk, name: str, temporary: str, content: bytes, is_private: bool = False) -> None:
-    """Replace the content of `name` via `temporary`, a name in the same directory.
+def replace_file(
+    disk: Disk, name: str, temporary: str, content: bytes, create: Callable[[str], OutputFile] | None = None
+) -> None:
+    """Replace the content of `name` via `temporary`, a name in the same directory. `create` replaces `disk.create`.
 
     Raises OSError, after removing the temporary file if possible. If the last step fails, the new content is in
     place but may not survive a crash.
     """
     try:
-        file = disk.create_private(temporary) if is_private else disk.create(temporary)
+        file = disk.create(temporary) if create is None else create(temporary)
         try:
             file.write(content)
             file.sync()

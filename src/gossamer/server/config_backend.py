@@ -3,6 +3,7 @@
 import errno
 import os
 import sys
+from functools import partial
 
 from mypy_extensions import mypyc_attr
 
@@ -24,18 +25,6 @@ def embedded_directory(config: Config) -> EmbeddedDirectory | None:
         return None
     directory = EmbeddedDirectory(os.fsdecode(config.backend.current_directory()))
     return directory if directory.exists() else None
-
-
-def is_private(name: str) -> bool:
-    """Whether only this process's user has access to the file. It may hold passwords, so it must stay that way."""
-    if sys.platform == "win32":
-        return False
-    else:
-        try:
-            status = os.stat(name)
-        except FileNotFoundError:
-            return False
-        return status.st_mode & 0o077 == 0 and status.st_uid == os.geteuid()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -81,7 +70,8 @@ class FileSystemBackend(ConfigBackend):
 
     def replace_file(self, path: bytes, content: bytes) -> None:
         name = os.fsdecode(path)
-        replace_file(self.disk, name, f"{name}-{os.getpid()}.tmp", content, is_private(name))
+        create = partial(self.disk.create_replacement, original=name)  # the file may hold passwords
+        replace_file(self.disk, name, f"{name}-{os.getpid()}.tmp", content, create)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

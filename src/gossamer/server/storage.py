@@ -17,6 +17,7 @@ from gossamer.base.processes import (
 )
 from gossamer.server.process.file_lock import FileLock
 from gossamer.system.files import (
+    create_replacement,
     free_bytes,
     generation,
     open_file,
@@ -34,11 +35,11 @@ if TYPE_CHECKING:
 
 @final
 class SystemOutputFile(OutputFile):
-    """A file descriptor that is written to; `mode` is O_TRUNC, O_APPEND or 0."""
+    """A file descriptor that is written to."""
 
-    def __init__(self, name: str, mode: int, permissions: int = 0o644) -> None:
-        self.descriptor: int = open_file(name, os.O_WRONLY | os.O_CREAT | mode, permissions)
-        self.is_new: bool = mode == os.O_TRUNC
+    def __init__(self, descriptor: int, is_new: bool) -> None:
+        self.descriptor: int = descriptor
+        self.is_new: bool = is_new
 
     def write(self, data: bytes) -> None:
         if self.is_new:
@@ -63,6 +64,11 @@ class SystemOutputFile(OutputFile):
 
     def close(self) -> None:
         close_file(self.descriptor)
+
+
+def open_output_file(name: str, mode: int, permissions: int = 0o644) -> OutputFile:
+    """`mode` is O_TRUNC, O_APPEND or 0."""
+    return SystemOutputFile(open_file(name, os.O_WRONLY | os.O_CREAT | mode, permissions), mode == os.O_TRUNC)
 
 
 @final
@@ -137,10 +143,13 @@ class SystemDisk(Disk):
             self.held = None
 
     def create(self, name: str) -> OutputFile:
-        return SystemOutputFile(name, os.O_TRUNC)
+        return open_output_file(name, os.O_TRUNC)
 
     def create_private(self, name: str) -> OutputFile:
-        return SystemOutputFile(name, os.O_TRUNC, 0o600)
+        return open_output_file(name, os.O_TRUNC, 0o600)
+
+    def create_replacement(self, name: str, original: str) -> OutputFile:
+        return SystemOutputFile(create_replacement(name, original), True)
 
     def create_scratch(self, prefix: str) -> ScratchFile:
         return SystemScratchFile(prefix)
@@ -149,10 +158,10 @@ class SystemDisk(Disk):
         return free_bytes(".")
 
     def append(self, name: str) -> OutputFile:
-        return SystemOutputFile(name, os.O_APPEND)
+        return open_output_file(name, os.O_APPEND)
 
     def update(self, name: str) -> OutputFile:
-        return SystemOutputFile(name, 0)
+        return open_output_file(name, 0)
 
     def open(self, name: str) -> InputFile | None:
         try:

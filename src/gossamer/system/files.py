@@ -14,6 +14,7 @@ if sys.platform == "win32":
     from gossamer.system import win32
 
 FS_IOC_GETVERSION: Final = 0x80087601  # of 64-bit Linux
+ACCESS_ACL: Final = "system.posix_acl_access"  # an extended attribute on Linux
 
 
 def open_file(path: str | bytes | os.PathLike[str], flags: int, mode: int = 0o666) -> int:
@@ -143,6 +144,40 @@ def unlock_file(descriptor: int) -> None:
 
 
 # -- ownership ----------------------------------------------------------------------------------------------
+
+
+def create_replacement(path: str, original: str) -> int:
+    """Create the file that will be renamed to `original`, and open it for writing.
+
+    Other users get only read access, and only if the original and the umask allow it. On Windows, it inherits the
+    access rights of its directory. It does not call chown, for which a hardened systemd unit kills the process.
+    """
+
+    def create(permissions: int) -> int:
+        with suppress(FileNotFoundError):
+            os.unlink(path)  # an existing file would keep its permissions, and its readers
+        return open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, permissions)
+
+    if sys.platform == "win32":
+        return create(0o644)
+    try:
+        old = os.stat(original)
+    except FileNotFoundError:
+        return create(0o644)
+    # With an ACL, the group's bits are its mask, and may exceed the group's rights.
+    descriptor = create(0o600 if has_acl(original) else 0o600 | (old.st_mode & 0o044))
+    is_public = old.st_mode & 0o044 == 0o044
+    if is_public or os.fstat(descriptor).st_gid == old.st_gid:
+        return descriptor
+    os.close(descriptor)
+    return create(0o600)  # the permissions were meant for another group
+
+
+def has_acl(path: str) -> bool:
+    if sys.platform == "linux":
+        with suppress(OSError):  # a file system without extended attributes
+            return ACCESS_ACL in os.listxattr(path)
+    return False
 
 
 def make_private_directory(path: str) -> None:

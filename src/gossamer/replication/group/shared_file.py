@@ -124,7 +124,7 @@ class SharedFile:
 
     def rewrite(self) -> None:
         data = first_record(self.state.whole(), self.own)
-        replace_file(self.disk, self.name, f"temp-{self.name}", data, is_private=True)
+        replace_file(self.disk, self.name, f"temp-{self.name}", data, self.disk.create_private)
         self.room_bytes = max(len(data), GROWTH_MIN_BYTES)
 
     def append(self, data: bytes) -> None:

@@ -98,6 +98,10 @@ class InProcessDisk(Disk):
     def create_private(self, name: str) -> OutputFile:
         return InProcessFile(self.directory, self.disk.create_private(self.directory.path_of(name)))
 
+    def create_replacement(self, name: str, original: str) -> OutputFile:
+        path_of = self.directory.path_of
+        return InProcessFile(self.directory, self.disk.create_replacement(path_of(name), path_of(original)))
+
     def create_scratch(self, prefix: str) -> ScratchFile:
         return self.disk.create_scratch(self.directory.path_of(prefix))
 
