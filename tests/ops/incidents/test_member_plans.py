@@ -122,6 +122,17 @@ def test_a_member_that_returns_after_a_forced_quorum_does_not_replace_its_data(w
     assert "quorum force" not in follow(system, 1, OURS + THEIRS).partition("gossamer doctor")[2]
 
 
+def test_endless_elections_after_a_majority_has_lost_its_disks_are_no_handover(world):
+    group = quorum_of(world, "group", 5)
+    for server in [*map(wipe, group.servers[:3])]:
+        server.configure(**group.settings_of(server)).start()
+    world.sleep(5)
+    for _ in range(6):  # at different moments of an election
+        run = world.run(["doctor", "--json", *group.servers])
+        assert "critical" in {each["severity"] for each in run.json()["findings"] if each["since"]}
+    assert "$ gossamer quorum force" in follow(group, 2, OURS)
+
+
 def test_replicas_without_the_directive_get_it(world):
     system = Replicated(world, 2)
     primary = fill(system, OURS).servers[0]

@@ -93,6 +93,9 @@ class QuorumForce(GroupTask):
         self.behind.start()
         assert self.world.until(lambda: self.ahead.info()["group_state"] == "seeking")
 
+    def destroyed(self):
+        return self.lost
+
     def command(self):
         return f"quorum force {self.behind},{self.ahead} --yes --wait 10"
 

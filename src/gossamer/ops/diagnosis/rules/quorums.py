@@ -107,7 +107,7 @@ class MemberCheck:
     def is_passing(self) -> bool:
         """Whether the state belongs to a handover or a restart: every member answers, and it has only just begun."""
         system, node = self.system, self.node
-        if self.silent:
+        if self.silent or self.membership.lacks_majority():  # without a majority, elections never end
             return False
         has_returned = len(system.window.answers_of(node)) == 1 < len(system.window.samples)
         has_begun = system.has_begun(
