@@ -36,7 +36,7 @@ _NO_ITEMS: Final[list[bytes]] = []  # never filled
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class FieldRequest:
     """The parsed arguments of the command `name`."""
 

@@ -52,7 +52,7 @@ MAX_LISTPACK_BYTES: Final = 1 << 30
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class Hash(TimedValue):
     """The value behind a hash key."""
 

@@ -40,7 +40,7 @@ PACKED: Final = 2
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class List(Value):
     """A list. Indexes count from 0 and must be in range; commands resolve negative ones."""
 

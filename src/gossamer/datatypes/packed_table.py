@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from math import sqrt
 from typing import Any, Final, final
 
-from librt.strings import BytesWriter, read_i64_le, write_i64_le
+from librt.strings import BytesWriter, read_i32_le, read_i64_le, write_i64_le
 from librt.vecs import append as vec_append
 from librt.vecs import pop as vec_pop
 from librt.vecs import vec
@@ -89,7 +89,7 @@ _NO_OVERFLOW: Final = OverflowStore()  # shared by all tables without overflow e
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class PackedTable:
     """Maps a key to (kind, extra bytes, expire time in ms, payload). A database's extra bytes hold LRU or LFU data."""
 
@@ -879,21 +879,26 @@ def collect_common(
         at: i64 = first
         other_end: i64 = 0  # of the key's entry in the other table's bucket `at`
         if bucket[entry + 1] & META_KEY_OBJECT:
-            if large.find(small.key_at(bucket, entry)):
+            key = small.key_at(bucket, entry)
+            if large.find(key):
                 at = large.at_bucket
                 other_end = large.at_end
+            if (other_end != 0) == present:
+                push(common, key)
         else:
             start = key_start(bucket, entry, 0)
+            length: i64 = bucket[entry]
+            tag: i64 = bucket[slot]
             while at < count:
-                other_end = end_of_key(lent(large.buckets[at]), bucket[slot], bucket, start, bucket[entry])
+                other_end = end_of_key(lent(large.buckets[at]), tag, bucket, start, length)
                 if other_end != 0:
                     break
                 at += step
-        if (other_end != 0) == present:
-            common.append(small.key_at(bucket, entry))
-            if words is not None:
-                write_i64_le(words, read_i64_le(bucket, end - 8))
-                write_i64_le(words, read_i64_le(lent(large.buckets[at]), other_end - 8))
+            if (other_end != 0) == present:
+                push(common, cut(bucket, start, start + length))
+        if words is not None and other_end != 0:
+            write_i64_le(words, read_i64_le(bucket, end - 8))
+            write_i64_le(words, read_i64_le(lent(large.buckets[at]), other_end - 8))
         slot += DIRECTORY_SLOT_BYTES
 
 
@@ -903,8 +908,9 @@ def end_of_key(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) ->
     entry: i64 = len(bucket)
     while slot < entry:
         end = entry
-        entry -= entry_bytes(bucket, slot)
-        if bucket[slot] == tag and bucket[entry] == length and not bucket[entry + 1] & META_KEY_OBJECT:
+        word = i64(read_i32_le(bucket, slot))  # an entry follows the last slot
+        entry -= word >> 8 & 0xFFFF
+        if word & 0xFF == tag and bucket[entry] == length and not bucket[entry + 1] & META_KEY_OBJECT:
             if same_bytes(bucket, key_start(bucket, entry, 0), data, start, length):
                 return end
         slot += DIRECTORY_SLOT_BYTES

@@ -58,7 +58,7 @@ _INTEGER_BYTES: Final = 20  # the longest text of an integer
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class Set(TimedValue):
     """The value behind a set key. A fresh one is an empty intset."""
 

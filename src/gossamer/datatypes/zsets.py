@@ -167,7 +167,7 @@ def is_before(entry_score: float, score: float, takes_equal: bool) -> bool:
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class ZSet(Value):
     """The value behind a sorted-set key."""
 
