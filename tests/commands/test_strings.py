@@ -1,5 +1,7 @@
 """String commands without a server: their events and propagation, as observed on the real servers."""
 
+import random
+
 import pytest
 
 from gossamer.base.compat import REDIS_70, VALKEY_80
@@ -125,3 +127,19 @@ def test_an_appended_string_of_any_length_can_be_overwritten_and_extended(size):
     assert caller.call("SETRANGE", "k", "0", "H") == size + 1
     assert caller.call("SETRANGE", "k", str(size + 2), "z") == size + 3
     assert caller.call("GET", "k") == b"H" + b"x" * (size - 1) + b"y\0z"
+
+
+def test_the_spare_room_of_an_appended_string_never_shows():
+    caller = Caller((strings.COMMANDS,))
+    rng, expected = random.Random(1), bytearray()
+    while len(expected) < 80_000:
+        piece = rng.randbytes(rng.choice([1, 100, 900]))
+        if rng.random() < 0.7:
+            expected += piece
+            assert caller.call("APPEND", "k", piece) == len(expected)
+        else:
+            offset = max(0, len(expected) + rng.randrange(-200, 200))
+            expected = expected.ljust(offset, b"\0")
+            expected[offset : offset + len(piece)] = piece
+            assert caller.call("SETRANGE", "k", str(offset), piece) == len(expected)
+        assert caller.call("GET", "k") == expected

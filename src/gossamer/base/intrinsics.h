@@ -320,6 +320,14 @@ INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data,
     return CPY_NONE;
 }
 
+INTRINSIC char intrinsic_resize(PyObject *target, int64_t size)
+{
+    if (is_outside(PY_SSIZE_T_MAX, 0, size) || PyByteArray_Resize(target, size) < 0) {
+        return CPY_NONE_ERROR;
+    }
+    return CPY_NONE;
+}
+
 /* Allocate uninitialized bytes with malloc. Short ones use a subclass that differs only in how it is freed. */
 static inline PyObject *new_in_heap(Py_ssize_t size)
 {
@@ -501,6 +509,12 @@ INTRINSIC char intrinsic_prefetch_item(PyObject *items, int64_t index, int64_t s
     if (index >= 0 && index < Py_SIZE(items)) {
         prefetch_lines((uintptr_t)PyList_GET_ITEM(items, index), size);
     }
+    return CPY_NONE;
+}
+
+INTRINSIC char intrinsic_prefetch_end(PyObject *data, int64_t size)
+{
+    prefetch_lines((uintptr_t)PyByteArray_AS_STRING(data) + Py_SIZE(data), size);
     return CPY_NONE;
 }
 

@@ -118,6 +118,11 @@ def copy_span(target: bytearray, at: i64, data: bytes | bytearray, start: i64, e
     target[at : at + end - start] = data[start:end]
 
 
+def resize(target: bytearray, size: i64) -> None:
+    """Change the length. The caller must overwrite or remove the added bytes, which compiled code does not clear."""
+    target[size:] = bytes(max(size - len(target), 0))
+
+
 def spliced(data: bytes, start: i64, end: i64, piece: bytes | BytesWriter, width: i64, head: i64) -> bytes:
     """A copy of `data` with a range replaced by `piece`, and its first `width` bytes by the number `head`.
 
@@ -202,6 +207,10 @@ def prefetch_slot(items: list[Any], index: i64) -> None:
 
 def prefetch_item(items: list[Any], index: i64, size: i64) -> None:
     """Fetch the first bytes of an item's object."""
+
+
+def prefetch_end(data: bytearray, size: i64) -> None:
+    """Prefetch the memory that `size` appended bytes would take."""
 
 
 def prefetch_span(data: bytes | bytearray, start: i64, end: i64) -> None:

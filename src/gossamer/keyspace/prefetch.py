@@ -52,6 +52,7 @@ class Prefetcher:
         self.missing: i64 = 0
         self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per key: its entry, then its handle
         self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # overflow object numbers; -1: none
+        self.owners: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # per Value among those: the index of its key
 
     def add(self, by_slot: SlotTables | None, key: bytes) -> None:
         if self.count == BATCH_KEYS:
@@ -128,7 +129,6 @@ class Prefetcher:
         for i in range(count):
             prefetch_item(tables[i].overflow.objects, numbers[i], OBJECT_HEAD_BYTES)
         values: list[Value] = []
-        their_requests: list[list[bytes]] = []
         for i in range(count):
             if numbers[i] < 0:
                 continue
@@ -138,11 +138,13 @@ class Prefetcher:
                 if kind > KIND_LAST_STRING and overflow.length(numbers[i]) <= WHOLE_MAX_BYTES:
                     prefetch_span(overflow.strings[numbers[i]], 0, WHOLE_MAX_BYTES)
             elif requests is not None:
+                self.owners[len(values)] = i
                 values.append(overflow.objects[numbers[i]])
-                their_requests.append(requests[i])
+        if requests is None:
+            return
         for step in range(i64(PREFETCH_STEPS)):
             for i in range(i64(len(values))):
-                values[i].prefetch(step, their_requests[i])
+                values[i].prefetch(step, requests[self.owners[i]])
 
 
 def prefetch_entry(bucket: bytes, tag: i64) -> i64:
