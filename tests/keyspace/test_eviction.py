@@ -12,10 +12,12 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.limits import POLICIES, Limits
 from gossamer.base.rng import Random64
+from gossamer.datatypes.strings import StringBuffer
 from gossamer.keyspace.events import NOTIFY_EVICTED, KeyspaceListener
 from gossamer.keyspace.eviction import Evictor, eviction_time_limit_us
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import KeyspaceState
+from gossamer.keyspace.walker import load_entry
 
 MINUTE_MS = 60_000
 DAY_MS = 86_400_000
@@ -299,3 +301,28 @@ def test_an_eviction_that_ran_out_of_time_goes_on_without_requests() -> None:
             node.running().iterate()
         assert keyspace.size() == 1
         assert node.execute("KEYS", "*") == [b"kept"]
+
+
+@pytest.mark.parametrize("arrival", ["set", "object", "load", "move", "swap", "exchange"])
+def test_the_first_key_of_a_database_is_counted_and_can_be_evicted(arrival):
+    keyspace, evictor, _ = keyspace_with(b"allkeys-lru")
+    first, last, value = keyspace.databases[0], keyspace.databases[3], bytes(5000)
+    first.set_string(b"key", value, 0, False)
+    if arrival == "set":
+        last.set_string(b"key", value, 0, False)
+    elif arrival == "object":
+        last.store(b"key", StringBuffer(value))
+    elif arrival == "load":
+        load_entry(last, b"key", value, 0, 0)
+    elif arrival == "move":
+        first.transfer(b"key", last, b"key", False)
+    elif arrival == "swap":
+        keyspace.swap(0, 3)
+    else:
+        loaded = Keyspace(keyspace.state, 4)
+        load_entry(loaded.databases[3], b"key", value, 0, 0)
+        keyspace.exchange(loaded)
+    assert last.size() == 1
+    assert keyspace.used_bytes() == sum(database.used_bytes() for database in keyspace.databases)
+    evict_to(keyspace, evictor, 4000)
+    assert last.size() == 0

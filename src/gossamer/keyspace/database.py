@@ -19,7 +19,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import is_interpreted, lent, load, splice_item
+from gossamer.base.intrinsics import is_interpreted, lent, load, prefetch_span, splice_item
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
@@ -89,7 +89,13 @@ from gossamer.keyspace.events import (
 )
 from gossamer.keyspace.garbage import LARGE_BYTES
 from gossamer.keyspace.lazyfree import COUNTED_EFFORT, LONG_STRING_BYTES
-from gossamer.keyspace.prefetch import BATCH_KEYS, OBJECT_WEIGHT_BYTES, PREFETCH_MIN_BYTES, Prefetcher
+from gossamer.keyspace.prefetch import (
+    BATCH_KEYS,
+    OBJECT_WEIGHT_BYTES,
+    PREFETCH_MIN_BYTES,
+    WHOLE_MAX_BYTES,
+    Prefetcher,
+)
 from gossamer.keyspace.protected_keys import ProtectedKeys
 from gossamer.keyspace.slot_tables import SlotTables
 from gossamer.keyspace.state import ACCESS_LRU, KeyspaceState
@@ -410,9 +416,18 @@ class Database:
         value = self.lookup_collection(key, for_write)
         if value is None:
             return None
-        if isinstance(value, Hash):
-            return value if value.scheduled_ms == 0 or self.field_expiry.outlasts_expiry(key, value) else None
-        raise CommandError(WRONGTYPE)
+        if not isinstance(value, Hash):
+            raise CommandError(WRONGTYPE)
+        if value.scheduled_ms == 0:
+            return value
+        if for_write and value.expiring() == 1:
+            self.prefetch_unscheduling(key)
+        return value if self.field_expiry.outlasts_expiry(key, value) else None
+
+    def prefetch_unscheduling(self, key: bytes) -> None:
+        """Prefetch the two buckets that are copied if the hash at the cursor loses its last expire time."""
+        self.timed_hashes.prefetch(key)
+        prefetch_span(self.table.buckets[self.table.at_bucket], 0, WHOLE_MAX_BYTES)
 
     def lookup_set(self, key: bytes, for_write: bool) -> Set | None:
         value = self.lookup_collection(key, for_write)
@@ -449,9 +464,8 @@ class Database:
             self.check_cursor_for_insert(key)
         state = self.state
         self.remove_hidden(key)
-        table = self.table
-        table.new_extra = self.new_access(key, value)
-        table.insert(key, kind, value, expire_ms)
+        self.table.new_extra = self.new_access(key, value)
+        self.insert_payload(key, kind, value, expire_ms)
         if state.notify_mask & NOTIFY_NEW:
             state.notify(NOTIFY_NEW, b"new", key, self.index)
 
@@ -479,20 +493,21 @@ class Database:
         """Append to the string at the cursor and return its new length. Raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
-        size: i64 = self.found_string_length(key) + i64(len(tail))
-        if size < APPENDED_MIN_BYTES:
-            table = self.table
-            if table.at_meta & META_ARENA:
-                self.keep_access()
-                table.append_found_in_arena(KIND_STRING_RAW, tail)
+        table = self.table
+        if table.at_meta & META_KIND <= KIND_LAST_STRING:
+            size: i64 = table.found_length() + i64(len(tail))
+            if size < APPENDED_MIN_BYTES:
+                if table.at_meta & META_ARENA:
+                    self.keep_access()
+                    table.append_found_in_arena(KIND_STRING_RAW, tail)
+                else:
+                    value = table.found_payload() + tail
+                    self.replace_found_string(key, KIND_STRING_RAW, value, table.at_expire)
                 return size
-            value = table.found_payload() + tail
-            self.replace_found_string(key, KIND_STRING_RAW, value, self.table.at_expire)
-            return size
         buffer = self.buffer_found(key)
         buffer.append(tail)
         self.account(buffer)
-        return size
+        return buffer.size
 
     def overwrite_found(self, key: bytes, offset: i64, piece: bytes) -> i64:
         """Write `piece` at `offset` of the string at the cursor and return its new length. Raises WRONGTYPE."""
@@ -657,7 +672,7 @@ class Database:
         if held is not None:
             target.insert_value(new_key, held, expire_ms)
         else:
-            target.table.insert(new_key, kind, payload, expire_ms)
+            target.insert_payload(new_key, kind, payload, expire_ms)
         if is_protected:
             target.protected.add(new_key)
         if state.notify_mask & NOTIFY_NEW:
@@ -794,6 +809,7 @@ class Database:
 
     def keep_by_slot(self) -> None:
         """Switch to per-slot tables. The database must be empty."""
+        self.mark_used()
         self.by_slot = SlotTables()
         self.table = self.by_slot.current_table
 
@@ -962,15 +978,26 @@ class Database:
         if state.notify_mask & NOTIFY_NEW:
             state.notify(NOTIFY_NEW, b"new", key, self.index)
 
+    def mark_used(self) -> None:
+        """Have memory accounting and eviction include this database, whose table is about to grow."""
+        if self.state.used_databases <= self.index:
+            self.state.used_databases = self.index + 1
+
+    def insert_payload(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
+        """Insert a string or a packed value, for a key that a look-up has just missed."""
+        self.mark_used()
+        self.table.insert(key, kind, payload, expire_ms)
+
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Insert a value that is not yet held, for a key that a look-up has just missed."""
         value = self.stored_form(value)
         assert value.ref < 0, "a held value belongs to one key"
         kind, packed = self.encoded(value)
         if kind == KIND_OBJECT:
+            self.mark_used()
             self.record_held(key, value, self.table.insert_object(key, kind, value, expire_ms))
         else:
-            self.table.insert(key, kind, packed, expire_ms)
+            self.insert_payload(key, kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED:
                 self.reschedule_fields(key, value)
             elif kind == KIND_ARRAY_PACKED:
@@ -1175,6 +1202,7 @@ class Database:
     def reserve(self, keys: i64) -> None:
         """Presize the table for `keys` keys that are about to be loaded."""
         if self.by_slot is None:
+            self.mark_used()
             self.table.reserve(keys)
 
     def prefetcher(self) -> Prefetcher | None:

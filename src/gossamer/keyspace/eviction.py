@@ -357,7 +357,7 @@ class Evictor:
         """Offer a sample of every database to the pool; returns the total number of evictable keys."""
         eligible: i64 = 0
         databases = self.keyspace.databases
-        for i in range(i64(len(databases))):
+        for i in range(self.keyspace.used_count()):
             if databases[i].by_slot is None and databases[i].table.count == 0:
                 continue
             database = databases[i]

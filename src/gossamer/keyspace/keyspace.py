@@ -4,6 +4,8 @@ from typing import final
 
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import is_interpreted
+from gossamer.datatypes.packed_table import EMPTY_BYTES
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.module_states import ModuleStates
@@ -35,6 +37,8 @@ class Keyspace:
         self.modules.deliver()
         a = self.databases[first]
         b = self.databases[second]
+        a.mark_used()
+        b.mark_used()
         exchange_tables(a, b)
         a.values_bytes, b.values_bytes = b.values_bytes, a.values_bytes
         a.timed_hashes.exchange(b.timed_hashes)
@@ -80,10 +84,19 @@ class Keyspace:
             total += database.timed_hashes.sets
         return total
 
+    def used_count(self) -> i64:
+        """How many of the first databases may have keys. Under `maxmemory`, every request loops over them."""
+        used: i64 = min(self.state.used_databases, i64(len(self.databases)))
+        if is_interpreted():
+            assert all([database.size() == 0 for database in self.databases[used:]]), "call mark_used()"
+        return used
+
     def used_bytes(self) -> i64:
         """Accounted memory of all keys, values and indexes."""
         total: i64 = self.modules.used_bytes() if self.modules.active else i64(0)
-        for i in range(i64(len(self.databases))):  # a hot path under maxmemory; most databases are empty
+        used: i64 = self.used_count()
+        total += (i64(len(self.databases)) - used) * EMPTY_BYTES
+        for i in range(used):
             if self.databases[i].by_slot is None and self.databases[i].table.count == 0:
                 total += self.databases[i].table.bytes_used
             else:

@@ -84,6 +84,7 @@ class KeyspaceState:
         # Some value has needed an RDB version above 12, so each snapshot must check which version it needs.
         self.may_need_newer_rdb: bool = False
         self.loaded_rdb_version: int = 0  # of the last snapshot that was loaded
+        self.used_databases: i64 = 0  # the databases from this index on have never had a key
         self.has_had_streams: bool = False  # if not, no key needs a look to know that RDB version 9 suffices
         self.routed_key: bytes | None = None  # cache: the last key that cluster routing hashed, and its slot
         self.routed_slot: i64 = 0

@@ -7,6 +7,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import hash_of, prefetch_item
 from gossamer.datatypes.buckets import META_KIND
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.sets import Set
@@ -15,6 +16,8 @@ from gossamer.datatypes.timed_values import TimedValue
 # The kinds of the entries in `hashes`.
 _HASH: Final = 0
 _SET: Final = 1
+
+_BUCKET_BYTES: Final = 384  # typical
 
 
 @final
@@ -40,6 +43,11 @@ class TimedHashes:
         """Swap schedules with another database (SWAPDB)."""
         self.hashes, other.hashes = other.hashes, self.hashes
         self.sets, other.sets = other.sets, self.sets
+
+    def prefetch(self, key: bytes) -> None:
+        hashes = self.hashes
+        if hashes is not None:
+            prefetch_item(hashes.buckets, hashes.bucket_of(hash_of(key)), _BUCKET_BYTES)
 
     def schedule(self, key: bytes, value: TimedValue) -> None:
         """Schedule the next expiry check of a new or changed value."""

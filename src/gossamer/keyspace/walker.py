@@ -60,7 +60,7 @@ def load_entry(database: Database, key: bytes, value: bytes | Value, expire_ms: 
         return False
     table.new_extra = access
     if isinstance(value, bytes):
-        table.insert(key, KIND_STRING, value, expire_ms)
+        database.insert_payload(key, KIND_STRING, value, expire_ms)
         return True
     database.insert_value(key, value, expire_ms)
     return True

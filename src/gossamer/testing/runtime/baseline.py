@@ -37,6 +37,7 @@ class Baseline:
             (owner, name, getattr(owner, name))
             for owner, names in (
                 (server.engine, ("next_client_id",)),
+                (server.engine.state, ("used_databases",)),
                 (server.engine.state.rng, ("_a", "_b", "_c", "_d")),
                 (
                     server.engine.key_sizes,
