@@ -5,7 +5,8 @@ import random
 import pytest
 
 from gossamer import Cluster, Server
-from gossamer.base.compat import REDIS_88
+from gossamer.base.compat import COMPATS, REDIS_88
+from gossamer.engine.observation.info_fields import SECTIONS, fields_of
 from gossamer.engine.observation.info_values import fixed, human_bytes
 from support.in_process.engines import EngineClient, new_client
 
@@ -122,3 +123,9 @@ def test_fixed_point_numbers_are_rounded_as_by_printf():
             assert fixed(value, places) == f"{value:.{places}f}".encode()
     sizes = [human_bytes(size) for size in (0, 1023, 1024, 1536 << 10, 1 << 60)]
     assert sizes == [b"0B", b"1023B", b"1.00K", b"1.50M", b"1024.00P"]
+
+
+def test_a_field_has_one_default_in_a_release():
+    for compat in COMPATS:
+        fields = {(field.name, field.default) for section in SECTIONS for field in fields_of(section, compat)}
+        assert len(dict(fields)) == len(fields), compat.name

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from typing import Final, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.decimals import write_padded
-from gossamer.base.intrinsics import address_of, is_interpreted, truncated, write_number, write_span
+from gossamer.base.intrinsics import is_interpreted, truncated, write_number, write_span
 from gossamer.base.numbers import format_int, write_decimal
 from gossamer.base.quoting import one_line
 from gossamer.engine.observation.info_fields import SECTIONS, fields_of, section_of_field
@@ -35,7 +35,6 @@ INFO_CLUSTER: Final[i64] = SECTION_BITS[b"cluster"]
 INFO_ENGINES: Final[i64] = SECTION_BITS[b"scriptingengines"]
 INFO_DEBUG: Final[i64] = SECTION_BITS[b"debug"]
 
-RECENT_SLOTS: Final = 2048
 LINE_END: Final = 0x0A0D
 
 
@@ -86,6 +85,7 @@ def is_same(one: bytes | int, other: bytes | int) -> bool:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Slot:
     """Holds the value of one INFO field. Unrelated to cluster slots."""
 
@@ -94,6 +94,8 @@ class Slot:
         self.value: bytes | int = 0
         self.generation: i64 = -1  # the InfoFields.generation in which it was set
         self.line: bytes = b""  # kept until the value changes, which most never do
+        self.default: bytes = b""  # the line if no value is set
+        self.is_numbered: bool = False  # it begins a run of lines: slave0, slave1 and so on
 
     def write_line(self, out: BytesWriter) -> None:
         if len(self.line) == 0:
@@ -116,16 +118,6 @@ class Slot:
 
 
 @final
-class Line:
-    """One line of a section, or with `is_numbered` a run of lines: slave0, slave1 and so on."""
-
-    def __init__(self, slot: Slot, default: bytes | None, is_numbered: bool) -> None:
-        self.slot: Slot = slot  # of a run, its first
-        self.is_numbered: bool = is_numbered
-        self.default: bytes = b"" if default is None else slot.name + b":" + default + b"\r\n"
-
-
-@final
 class InfoFields:
     """Field name -> value, for the sections that were last requested."""
 
@@ -133,10 +125,10 @@ class InfoFields:
         self.sections: i64 = INFO_ALL
         self.generation: i64 = 0
         self.slots: dict[bytes, Slot] = {}
-        # A cache of `slots`, indexed by the address of the name, which is nearly always a literal.
-        # A slot that another has displaced moves to the neighboring index.
-        self.recent: list[Slot] = []
-        self.layouts: dict[bytes, list[Line]] = {}  # by section, for `compat`
+        # The slots in the order in which they were set. A request mostly repeats it, which saves the look-ups.
+        self.order: list[Slot] = []
+        self.position: i64 = 0  # in `order`
+        self.layouts: dict[bytes, list[Slot]] = {}  # by section, for `compat`
         self.compat: Compat | None = None
         self.declared: i64 = INFO_ALL  # the sections that the InfoSource now running has declared
 
@@ -144,6 +136,7 @@ class InfoFields:
         """Forget all values."""
         self.sections = sections
         self.generation += 1
+        self.position = 0
 
     def wants(self, sections: i64) -> bool:
         """Whether any of these sections is requested."""
@@ -153,7 +146,14 @@ class InfoFields:
         if is_interpreted():
             section = section_of_field(name)
             assert not section or self.declared & SECTION_BITS[section], f"undeclared section of {name!r}"
-        slot = self.slot_of(name)
+        at: i64 = self.position
+        self.position += 1
+        if at == len(self.order):
+            self.order.append(self.slot_of(name))
+        slot = self.order[at]
+        if slot.name is not name:
+            slot = self.order[at] = self.slot_of(name)
+            slot.name = name
         if value is not slot.value and not is_same(value, slot.value):
             slot.value = value
             slot.line = b""
@@ -170,50 +170,36 @@ class InfoFields:
         return slot.value if slot.generation == self.generation else None
 
     def slot_of(self, name: bytes) -> Slot:
-        cache_index: i64 = address_of(name) >> 4 & (RECENT_SLOTS - 1)
-        if cache_index < len(self.recent):
-            slot = self.recent[cache_index]
-            if slot.name is name:
-                return slot
-            slot = self.recent[cache_index ^ 1]
-            if slot.name is name:
-                return slot
-        return self.find_slot(name, cache_index)
-
-    def find_slot(self, name: bytes, cache_index: i64) -> Slot:
         slot = self.slots.get(name)
         if slot is None:
             slot = Slot(name)
             self.slots[name] = slot
-        if not self.recent:
-            self.recent = [slot] * RECENT_SLOTS
-        slot.name = name
-        self.recent[cache_index ^ 1] = self.recent[cache_index]
-        self.recent[cache_index] = slot
         return slot
 
-    def layout_of(self, section: bytes, compat: Compat) -> list[Line]:
+    def layout_of(self, section: bytes, compat: Compat) -> list[Slot]:
         if compat is not self.compat:
             self.compat = compat
             self.layouts = {}
-        lines = self.layouts.get(section)
-        if lines is None:
-            lines = [
-                Line(self.slot_of(field.name.replace(b"*", b"0")), field.default, field.name.endswith(b"*"))
-                for field in fields_of(section, compat)
-            ]
-            self.layouts[section] = lines
-        return lines
+        slots = self.layouts.get(section)
+        if slots is None:
+            slots = []
+            for field in fields_of(section, compat):
+                slot = self.slot_of(field.name.replace(b"*", b"0"))
+                slot.default = b"" if field.default is None else slot.name + b":" + field.default + b"\r\n"
+                slot.is_numbered = field.name.endswith(b"*")
+                slots.append(slot)
+            self.layouts[section] = slots
+        return slots
 
     def write_section(self, out: BytesWriter, section: bytes, compat: Compat) -> None:
         """Append the lines of a section's fields."""
-        for line in self.layout_of(section, compat):
-            if line.slot.generation != self.generation:
-                write_span(out, line.default, 0, len(line.default))
+        for slot in self.layout_of(section, compat):
+            if slot.generation != self.generation:
+                write_span(out, slot.default, 0, len(slot.default))
                 continue
-            line.slot.write_line(out)
-            if line.is_numbered:
-                self.write_following(out, line.slot.name[:-1])
+            slot.write_line(out)
+            if slot.is_numbered:
+                self.write_following(out, slot.name[:-1])
 
     def write_following(self, out: BytesWriter, stem: bytes) -> None:
         """Append the lines of a run after its first."""
