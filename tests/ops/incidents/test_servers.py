@@ -467,7 +467,10 @@ def a_module_is_missing(scene):
 
 
 def with_slow_client(scene, request, names, task):
-    """The application is hurt if the server has spent 10 ms on the other client's request before its own."""
+    """The application is hurt if the server has spent 10 ms on the other client's request before its own.
+
+    The request must take well over that on every product, even on a fast CPU with SHA instructions.
+    """
     scene.set(slowlog_log_slower_than=10_000)
     scene.fix_the_window()
     is_on, report = [True], scene.client("report")
@@ -497,7 +500,7 @@ def a_client_runs_keys(scene):
 @INCIDENTS.on()
 def a_script_is_slow(scene):
     """https://github.com/bee-queue/bee-queue/issues/448"""
-    script = "local text = string.rep('x', 1e5) for _ = 1, 80 do redis.sha1hex(text) end"
+    script = "local text = string.rep('x', 1e5) for _ = 1, 500 do redis.sha1hex(text) end"
     return with_slow_client(
         scene, ["EVAL", script, 1, "delayed-jobs"], ["EVAL on delayed-jobs"], "shorten-script"
     )
