@@ -122,7 +122,8 @@ def test_no_string_grows_beyond_the_limit(command: str) -> None:
 @pytest.mark.parametrize("size", [510, 511, 1000, 2046, 2047])
 def test_an_appended_string_of_any_length_can_be_overwritten_and_extended(size):
     caller = Caller((strings.COMMANDS,))
-    caller.call("SET", "k", "x" * size)
+    caller.call("SET", "k", "x" * (size - 1))
+    caller.call("APPEND", "k", "x")
     caller.call("APPEND", "k", "y")
     assert caller.call("SETRANGE", "k", "0", "H") == size + 1
     assert caller.call("SETRANGE", "k", str(size + 2), "z") == size + 3
@@ -143,3 +144,12 @@ def test_the_spare_room_of_an_appended_string_never_shows():
             expected[offset : offset + len(piece)] = piece
             assert caller.call("SETRANGE", "k", str(offset), piece) == len(expected)
         assert caller.call("GET", "k") == expected
+
+
+@pytest.mark.parametrize("size", [511, 600, 2000])
+def test_a_single_append_to_a_short_string_reserves_no_room(size):
+    caller = Caller((strings.COMMANDS,))
+    caller.call("SET", "k", "x" * size)
+    before = caller.session.db.used_bytes()
+    caller.call("APPEND", "k", "y")
+    assert caller.session.db.used_bytes() - before <= 16

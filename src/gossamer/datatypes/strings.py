@@ -13,7 +13,7 @@ from gossamer.base.intrinsics import copy_span, cut, prefetch_end, prefetch_obje
 from gossamer.datatypes.value import OBJECT_BYTES, Value
 
 BUFFER_MIN_BYTES: Final = 2048
-APPENDED_MIN_BYTES: Final = 512  # after APPEND, which is usually repeated
+APPENDED_MIN_BYTES: Final = 512  # for an APPEND to a string that was changed in place before
 ROOMY_MAX_BYTES: Final = 65536  # up to this length, appends reserve half as much again
 _BYTEARRAY_BYTES: Final = 56
 _PREFETCHED_TAIL_BYTES: Final = 256

@@ -496,7 +496,8 @@ class Database:
         table = self.table
         if table.at_meta & META_KIND <= KIND_LAST_STRING:
             size: i64 = table.found_length() + i64(len(tail))
-            if size < APPENDED_MIN_BYTES:
+            is_repeated: bool = table.at_meta & META_KIND == KIND_STRING_RAW
+            if size < APPENDED_MIN_BYTES or (size < BUFFER_MIN_BYTES and not is_repeated):
                 if table.at_meta & META_ARENA:
                     self.keep_access()
                     table.append_found_in_arena(KIND_STRING_RAW, tail)
