@@ -137,6 +137,8 @@ def started(install: Path, system: System) -> Iterator[Servers]:
         with CountedGroup(install) as group:
             follower = group.followers()[0]
             assert follower.value("SET", "key", "value") == b"OK"  # its link to the primary is ready
+            # After a long wait for the other members, PING fails until the next tick, which needs a running clock.
+            wait_until(lambda: not follower.call("PING").is_error, TIMEOUT_S, "the follower")
             yield Servers(group.members, follower)
         return
     with CountedServer(install, system.directives.split()) as server:

@@ -111,7 +111,7 @@ def compare_twice(
     ]
     if not longer:
         return comparisons, errors
-    print(f"counting {len(longer)} rows again", flush=True)
+    print("\n  ".join(["counting again:", *(row.name for row in longer)]), flush=True)
     recounted, later_errors = compare(old_install, new_install, longer)
     return [each for each in comparisons if not each.is_slower()] + recounted, errors + later_errors
 
