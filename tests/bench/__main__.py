@@ -167,8 +167,6 @@ def main() -> None:
             missed += burst_part.run(part, named(chosen.rows, bursts), chosen, commands, output)
     if "commands" in chosen.only:
         missed += command_part.run(chosen, commands, output)
-    if output is not None and set(chosen.only) & set(USUAL_PARTS):
-        print(f"written to {output}")
     output = OUTPUT if chosen.write else None
     if "further" in chosen.only:
         run_further(chosen, commands, output)

@@ -22,7 +22,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench import report
-from bench.machine import REFERENCE, VALKEY, BenchmarkServer
+from bench.machine import REFERENCE, SUBJECT, VALKEY, BenchmarkServer
+from gossamer import __version__
+from gossamer.base.build import mode
 from gossamer.base.crc16 import key_slot
 from support.servers import ServerProcess
 from support.systems.clusters import SLOTS, ClusterOfProcesses
@@ -192,6 +194,10 @@ class Row:
         return missed
 
 
+def median_row(rows: Sequence[Row]) -> Row:
+    return sorted(rows, key=lambda row: row.took_s / row.reference_s)[len(rows) // 2]
+
+
 class Recovery:
     """The jobs on one data set. `source` holds it from `load` on."""
 
@@ -234,79 +240,74 @@ class Recovery:
                 f"{what}: the data differs; keys and expiry times: {found[0]}, {self.expected[0]}"
             )
 
-    def row(self, name: str, jobs: Sequence[Job], bound: float | None = None) -> Row:
-        job = sorted(jobs, key=lambda each: each.took_s)[len(jobs) // 2]
-        return Row(name, self.keys, job.took_s, self.pipe_s, bound, job)
+    def reference_s(self) -> float:
+        with self.server() as server:
+            return self.pipe([server], [self.protocol])
 
-    def restored(
-        self, name: str, *source: object, then: Callable[[ServerProcess], None] | None = None
-    ) -> Job:
+    def single(self, name: str, job: Job) -> Row:
+        return Row(name, self.keys, job.took_s, self.pipe_s, None, job)
+
+    def paired(self, name: str, run_job: Callable[[], Job], bound: float) -> Row:
+        """Run `redis-cli --pipe` and a job in turn. Returns the pair that has the median ratio."""
+        pairs = [(self.reference_s() if self.runs > 1 else self.pipe_s, run_job()) for _ in range(self.runs)]
+        return median_row([Row(name, self.keys, job.took_s, pipe_s, bound, job) for pipe_s, job in pairs])
+
+    def restored(self, name: str, *source: object) -> Job:
         with self.server(name) as target:
             job = finished([*TOOL, "restore", *source, address(target)])
             self.check([target], f"restore into {name}")
-            if then is not None:
-                then(target)
             return job
 
     def rows(self, groups: Sequence[str]) -> Iterator[Row]:
         with self.protocol.open("wb") as file:
             file.writelines(map(b"".join, requests(self.keys)))
             os.fsync(file.fileno())  # or the first job would pay for writing it
-        times_s = []
-        for _ in range(self.runs - 1):
-            with self.server() as server:
-                times_s.append(self.pipe([server], [self.protocol]))
+        times_s = [self.reference_s() for _ in range(self.runs - 1)]
         with self.server() as self.source:
             self.pipe_s = statistics.median([*times_s, self.pipe([self.source], [self.protocol])])
             self.expected = content([self.source], self.keys)
             if self.expected[0] != (self.keys, (self.keys + 4) // 5):
                 raise RuntimeError(f"redis-cli --pipe loaded {self.expected[0]} keys and expiry times")
             yield Row("`redis-cli --pipe`", self.keys, self.pipe_s, self.pipe_s)
-            yield self.row("`backup`", [finished([*TOOL, "backup", address(self.source), self.store])])
+            yield self.single("`backup`", finished([*TOOL, "backup", address(self.source), self.store]))
             for group in groups:
                 yield from GROUPS[group](self)
 
     def restore(self) -> Iterator[Row]:
-        jobs = [self.restored(REFERENCE, self.store) for _ in range(self.runs - 1)]
-        compared: list[Job] = []
-
-        def compare(target: ServerProcess) -> None:
-            compared.append(
-                finished([*TOOL, "compare", address(self.source), address(target), "--ttl", "ignore"])
-            )
-
-        yield self.row("`restore`", [*jobs, self.restored(REFERENCE, self.store, then=compare)], 2)
-        yield self.row("`compare` of two servers", compared, 4)
+        yield self.paired("`restore`", lambda: self.restored(REFERENCE, self.store), 2)
+        with self.server() as target:
+            finished([*TOOL, "restore", self.store, address(target)])
+            words = [*TOOL, "compare", address(self.source), address(target), "--ttl", "ignore"]
+            yield self.paired("`compare` of two servers", lambda: finished(words), 2.5)
 
     def convert(self) -> Iterator[Row]:
         if VALKEY in self.commands:
-            yield self.row(
-                "`restore` into Valkey", [self.restored(VALKEY, self.store) for _ in range(self.runs)], 2.5
-            )
+            yield self.paired("`restore` into Valkey", lambda: self.restored(VALKEY, self.store), 2.5)
 
-    def verify(self) -> Iterator[Row]:
+    def verified(self) -> Job:
         job = finished([*TOOL, "backup", "verify", self.store], output=(output := self.directory / "verdict"))
         if f"restored {self.keys} keys" not in output.read_text():
             raise RuntimeError(f"backup verify: {output.read_text()}")
-        yield self.row("`backup verify`", [job], 4)
+        return job
+
+    def verify(self) -> Iterator[Row]:
+        yield self.paired("`backup verify`", self.verified, 2)
 
     def files(self) -> Iterator[Row]:
         with self.source.client(timeout_s=LIMIT_S) as client:
             client.call("SAVE")
         snapshot, output = self.source.directory / "dump.rdb", self.directory / "output"
-        yield self.row(
-            "`restore` of an RDB file", [self.restored(REFERENCE, snapshot) for _ in range(self.runs)], 2
-        )
+        yield self.paired("`restore` of an RDB file", lambda: self.restored(REFERENCE, snapshot), 2)
         job = finished([*TOOL, "rdb", "-c", "json", snapshot], output=output)
         with output.open("rb") as file:
             if (found := sum(line.count(b'"key:') for line in file)) != self.keys:
                 raise RuntimeError(f"rdb -c json wrote {found:,} keys")
-        yield self.row("`rdb -c json`", [job])
+        yield self.single("`rdb -c json`", job)
         job = finished([*TOOL, "rdb", "-c", "protocol", snapshot], output=output)
         with self.server() as target:
             self.pipe([target], [output])
             self.check([target], "rdb -c protocol")
-        yield self.row("`rdb -c protocol`", [job])
+        yield self.single("`rdb -c protocol`", job)
 
     def follow(self) -> Iterator[Row]:
         with self.server() as target:
@@ -344,9 +345,9 @@ class Recovery:
             time.sleep(2)  # writes that arrived late are restorable only with a later point in time
             job.process.send_signal(signal.SIGINT)
             job.finish()
-        yield self.row(
+        yield self.single(
             "`restore --to latest`: replaying their writes",
-            [self.restored(REFERENCE, store, "--to", "latest")],
+            self.restored(REFERENCE, store, "--to", "latest"),
         )
 
     def cluster(self) -> Iterator[Row]:
@@ -360,16 +361,22 @@ class Recovery:
 
         with Cluster([REFERENCE], SHARDS, 0, [*SERVER_OPTIONS, "--cluster-node-timeout", "60000"]) as cluster:
             nodes, files = cluster.nodes, self.split(cluster)
-            pipes_s, jobs = [], []
+            rows = []
             for _ in range(self.runs):
-                pipes_s.append(self.pipe(flushed(nodes), files))
-            finished([*TOOL, "backup", address(nodes[0]), store])
-            for _ in range(self.runs):
-                jobs.append(finished([*TOOL, "restore", store, address(flushed(nodes)[0])]))
+                pipe_s = self.pipe(flushed(nodes), files)
+                if not rows:
+                    finished([*TOOL, "backup", address(nodes[0]), store])
+                job = finished([*TOOL, "restore", store, address(flushed(nodes)[0])])
                 self.check(nodes, "restore into a cluster")
-            pipe_s, row = statistics.median(pipes_s), self.row(f"`restore` of {SHARDS} shards", jobs)
-            yield Row(f"`redis-cli --pipe` into {SHARDS} shards at once", self.keys, pipe_s, pipe_s)
-            yield Row(row.name, self.keys, row.took_s, pipe_s, 2, row.job)
+                rows.append(Row(f"`restore` of {SHARDS} shards", self.keys, job.took_s, pipe_s, 2, job))
+            row = median_row(rows)
+            yield Row(
+                f"`redis-cli --pipe` into {SHARDS} shards at once",
+                self.keys,
+                row.reference_s,
+                row.reference_s,
+            )
+            yield row
             theirs, moved = self.reshard(cluster, 1, 0, [self.client, "--cluster"], [])
             yield Row("`redis-cli --cluster reshard`", moved, theirs.took_s, theirs.took_s)
             ours, back = self.reshard(
@@ -446,7 +453,7 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
     line = "{:46} {:>10} {:>7} {:>10} {:>6} {:>5} {:>6} {:>7}".format
     print(line(*HEADER), flush=True)
     rows: list[Row] = []
-    servers: dict[str, str] = {}
+    servers = {SUBJECT: f"Gossamer {__version__} ({mode()})"}
     for keys in chosen.sizes or ([100_000] if chosen.quick else SIZES):
         is_small = keys <= ALL_JOBS_KEYS
         with tempfile.TemporaryDirectory() as directory:
@@ -456,7 +463,8 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
                 rows.append(row)
         servers |= recovery.descriptions
     if output is not None and (chosen.write or not (chosen.sizes or chosen.jobs)):
-        method = f"one run; up to {ALL_JOBS_KEYS:,} keys, `--pipe` and `restore` are medians of 3"
+        repeated = "restores of a snapshot, `compare` and `backup verify`"
+        method = f"one run; up to {ALL_JOBS_KEYS:,} keys, {repeated} are medians of 3 pairs"
         whole = report.Table("recovery", HEADER, [row.cells() for row in rows])
         report.publish(output, "recovery", report.provenance(list(servers.values()), method), whole)
     # In a smaller data set, the start of the tool outweighs its work.

@@ -90,3 +90,4 @@ def replace_section(path: Path, section: str, lines: Sequence[str]) -> None:
     body = "\n".join(lines)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(f"{before}{begin}\n{body}\n{end}{after}", encoding="utf-8")
+    print(f"{section}: written to {path}", flush=True)

@@ -102,13 +102,13 @@ class DataSet:
 
 DATA_SETS = (
     DataSet("strings of 4 B", 750_000, SMALL_VALUES["strings"]),
-    DataSet("JSON strings of 450 B", 150_000, documents),
-    DataSet("hashes of 10", 150_000, SMALL_VALUES["hashes"]),
-    DataSet("hashes of 5,000", 150, collections(b"HSET", 5000, field)),
-    DataSet("sets of 5,000", 240, collections(b"SADD", 5000, member)),
-    DataSet("sorted sets of 5,000", 150, collections(b"ZADD", 5000, scored)),
-    DataSet("lists of 5,000", 250, collections(b"RPUSH", 5000, job_text)),
-    DataSet("streams of 5,000", 120, collections(b"XADD", 5000, event, 1)),
+    DataSet("JSON strings of 450 B", 200_000, documents),
+    DataSet("hashes of 10", 300_000, SMALL_VALUES["hashes"]),
+    DataSet("hashes of 5,000", 300, collections(b"HSET", 5000, field)),
+    DataSet("sets of 5,000", 500, collections(b"SADD", 5000, member)),
+    DataSet("sorted sets of 5,000", 200, collections(b"ZADD", 5000, scored)),
+    DataSet("lists of 5,000", 600, collections(b"RPUSH", 5000, job_text)),
+    DataSet("streams of 5,000", 500, collections(b"XADD", 5000, event, 1)),
 )
 
 
