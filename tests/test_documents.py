@@ -195,12 +195,12 @@ def test_each_row_of_the_speed_table_was_measured_with_the_release_and_processor
     section = (
         (ROOT / "README.md").read_text(encoding="utf-8").split("## Speed and memory")[1].split("\n## ")[0]
     )
-    ((release, speed),) = re.findall(r"(Gossamer [\d.]+\d), compiled, .* Xeon at (\S+GHz)", section)
+    ((release, processor),) = re.findall(r"(Gossamer [\d.]+\d), compiled, on a two-core (.*?)\. ", section)
     runs = re.findall(r"<!-- bench:\w+ -->\n(.*)\n((?s:.*?))<!-- /bench", MANUAL["benchmarks.md"])
     measured = [
         figures_of_a_run(head, tables)
         for head, tables in runs
-        if f"{release} (compiled" in head and f"Xeon(R) Processor @ {speed}" in head
+        if f"{release} (compiled" in head and f"; {processor}, 2 cores" in head
     ]
     results = [line.split("|")[2] for line in section.splitlines() if line.startswith("| ")][1:]
     assert len(results) > 3

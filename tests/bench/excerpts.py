@@ -72,7 +72,7 @@ BURSTS = Excerpt(loses_a_burst_or_is_typical, ("bound",))
 EXCERPTS = {
     "production": LOADS,
     "further": LOADS,
-    "commands": Excerpt(lambda row: float(row["ratio"]) < 0.5, ("group",)),
+    "commands": Excerpt(lambda row: float(row["ratio"]) < 0.8, ("group",)),
     "footprint": Excerpt(is_larger_or_typical, ("keys", "AOF rewrite", "full sync")),
     "misses-traces": Excerpt(misses_more_or_is_the_mean),
     "misses-cases": Excerpt(lambda row: float(row["ratio"]) > 1),

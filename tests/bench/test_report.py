@@ -1,6 +1,7 @@
 """The benchmark's arithmetic and its page."""
 
 import csv
+import re
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -103,3 +104,15 @@ def test_a_published_ratio_lies_within_its_spread_although_the_machine_slows_dow
     cpu_us = {"gossamer": (1, 1, 4, 4, 4), "a": (2, 2, 2, 8, 8), "b": (9, 9, 9, 9, 9)}
     runs = {name: [production.Run(1, us, 1) for us in series] for name, series in cpu_us.items()}
     assert production.Row("noisy", 16, runs).cells()[1:4] == ["2.00", "2.00-2.00", "4.00 / 2.00 / 9.00"]
+
+
+def test_no_ratio_in_the_manual_lies_outside_its_spread():
+    files = (Path(__file__).parents[2] / "docs" / "benchmarks").glob("*.csv")
+    with_spread = re.compile(r"(\d+\.\d+)(?:,|x? \()(\d+\.\d+)-(\d+\.\d+)")
+    found = [
+        (file.name, *map(float, each))
+        for file in files
+        for each in with_spread.findall(file.read_text(encoding="utf-8"))
+    ]
+    assert len(found) > 100
+    assert [(name, ratio) for name, ratio, low, high in found if not low <= ratio <= high] == []

@@ -85,7 +85,7 @@ class Keyspace:
         return total
 
     def used_count(self) -> i64:
-        """How many of the first databases may have keys. Under `maxmemory`, every request loops over them."""
+        """How many of the first databases may have keys. Under `maxmemory`, every write loops over them."""
         used: i64 = min(self.state.used_databases, i64(len(self.databases)))
         if is_interpreted():
             assert all([database.size() == 0 for database in self.databases[used:]]), "call mark_used()"
