@@ -99,15 +99,31 @@ def test_nobody_gains_access_to_the_file_of_another_owner(path, group, mode, exp
     assert rewritten_mode(path, mode) == expected
 
 
-def test_the_mask_of_an_acl_does_not_become_the_rights_of_the_group(path):
+def set_acl(path, attribute):
     # user::rw-, user:1234:r--, group::---, mask::r--, other::---
     entries = [(1, 6, -1), (2, 4, 1234), (4, 0, -1), (16, 4, -1), (32, 0, -1)]
     acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *each) for each in entries)
     try:
-        os.setxattr(path, "system.posix_acl_access", acl)
+        os.setxattr(path, attribute, acl)
     except (AttributeError, OSError):
         pytest.skip("the file system has no POSIX ACLs")
+
+
+def test_the_mask_of_an_acl_does_not_become_the_rights_of_the_group(path):
+    set_acl(path, "system.posix_acl_access")
     assert rewritten_mode(path, 0o640) == 0o600
+
+
+def test_the_default_acl_of_the_directory_adds_no_reader(path):
+    set_acl(path.parent, "system.posix_acl_default")
+    assert rewritten_mode(path, 0o640) == 0o600
+
+
+def test_a_link_into_a_private_directory_becomes_a_private_file(path):
+    secrets = path.with_name("secrets")
+    secrets.mkdir(0o700)
+    path.symlink_to(path.rename(secrets / path.name))
+    assert rewritten_mode(path, 0o644) == 0o600
 
 
 @pytest.mark.processes

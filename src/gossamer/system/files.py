@@ -165,12 +165,26 @@ def create_replacement(path: str, original: str) -> int:
     except FileNotFoundError:
         return create(0o644)
     # With an ACL, the group's bits are its mask, and may exceed the group's rights.
-    descriptor = create(0o600 if has_acl(original) else 0o600 | (old.st_mode & 0o044))
+    if has_acl(original) or links_into_private_directory(original):
+        return create(0o600)
+    descriptor = create(0o600 | (old.st_mode & 0o044))
     is_public = old.st_mode & 0o044 == 0o044
-    if is_public or os.fstat(descriptor).st_gid == old.st_gid:
+    if is_public or (os.fstat(descriptor).st_gid == old.st_gid and not has_acl(path)):
         return descriptor
     os.close(descriptor)
-    return create(0o600)  # the permissions were meant for another group
+    return create(0o600)  # the group's bits would apply to another group, or to the directory's default ACL
+
+
+def links_into_private_directory(path: str) -> bool:
+    """Whether `path` is a symbolic link to a file that not every user can reach."""
+    if not os.path.islink(path):
+        return False
+    child = os.path.realpath(path)
+    while (directory := os.path.dirname(child)) != child:
+        if not os.stat(directory).st_mode & 0o001 or has_acl(directory):
+            return True
+        child = directory
+    return False
 
 
 def has_acl(path: str) -> bool:
