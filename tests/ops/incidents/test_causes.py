@@ -12,7 +12,7 @@ from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling import local_host
 from gossamer.ops.sampling.key_survey import Prefix
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
-from gossamer.ops.sampling.samples import REPLICA
+from gossamer.ops.sampling.samples import REPLICA, SLOW
 from gossamer.ops.screens.readings import Readings
 from support.tools.made_fields import FULL, alerts, calls, denied, examined, settings, surveyed
 from support.tools.made_samples import START, down, node, sample
@@ -157,6 +157,16 @@ def test_a_granted_right_is_not_asked_for_again(rules, severity):
     fields = {name: text.replace("auth", "publish") for name, text in denied("channel").items()}
     [alert] = examined(fields, users={"a:1": [f"user web on {rules} +@all"]}).incidents
     assert alert.severity == severity and bool(alert.steps) == (severity == "warning")
+
+
+@pytest.mark.parametrize("has_answered", [False, True])
+def test_a_silent_tls_handshake_may_mean_a_port_without_tls_unless_it_has_worked(has_answered):
+    silent = down(problem="no answer in time during the TLS handshake")
+    silent.sign_of_life, silent.silent_s = SLOW, 60
+    samples = [sample(0, node())] if has_answered else []
+    [finding] = examine(Collection([*samples, sample(60, silent)])).incidents
+    first = min(finding.steps, key=lambda step: step.phase)
+    assert ("without the TLS options" in first.text) != has_answered
 
 
 def test_the_plan_says_what_to_do_if_a_server_does_not_start():

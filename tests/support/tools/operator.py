@@ -8,8 +8,8 @@ import re
 import shlex
 
 SHELL_VARIABLE = re.compile(r"\$\{(\w+):\?\}")
-# The conditions under which the doctor has mistaken which servers belong together.
-UNUSUAL = {"foreign-primary", "new-primary", "primary-moved", "replaced", "separate"}
+# The conditions under which the doctor has mistaken which servers belong together, or how to reach them.
+UNUSUAL = {"foreign-primary", "lacks-tls", "new-primary", "primary-moved", "replaced", "separate"}
 
 
 def shell_words(command, values=None):

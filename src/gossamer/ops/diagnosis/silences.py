@@ -9,7 +9,7 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.evidence import Overload
 from gossamer.ops.diagnosis.logged_runs import last_run
 from gossamer.ops.diagnosis.rules.costly_counts import COSTS
@@ -23,6 +23,7 @@ from gossamer.ops.sampling.slow_log import SlowCommand, slow_commands
 
 COSTLY_S: Final = 2.0  # a command that has taken less in total does not explain the delay
 REQUIRES_TLS: Final = Condition("requires-tls", "If the server requires TLS")
+LACKS_TLS: Final = Condition("lacks-tls", "If this port does not use TLS")
 
 
 @dataclass(frozen=True)
@@ -106,8 +107,6 @@ def delay(node: NodeSample, window: Window) -> Explanation:
     if overload := window.evidence.overloads.get(node.address):
         return overload_explanation(node, overload)
     why = f"It accepts connections, so its process exists, but it has not answered for {node.silent_s:.0f} s."
-    if node.cause is ErrorCause.HANDSHAKE_TIMED_OUT:
-        why = f"{node.problem}."
     who, steps = "", [check_process_step(node)]
     if answer := window.last_answers.get(node.address):
         server = server_of(answer)
@@ -116,6 +115,11 @@ def delay(node: NodeSample, window: Window) -> Explanation:
             who, steps = f"probably {culprit(suspects)}", [advice(server, suspects[0].command)[0]]
     if node.is_hung:  # these precede the steps that replace it, because it may only be overloaded
         steps = [*reduce_load_steps(node, SAVE), check_process_step(node, SAVE)]
+    if node.cause is ErrorCause.HANDSHAKE_TIMED_OUT:
+        why = f"{node.problem}."
+        if has_never_answered(node, window):  # a healthy port without TLS is just as silent
+            text = "Run the doctor without the TLS options instead"
+            steps = [Step(text, RunDoctor(), phase=VERIFY, condition=LACKS_TLS), *steps]
     return Explanation(why, steps, who)
 
 
