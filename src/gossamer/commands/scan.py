@@ -20,7 +20,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.crc16 import pattern_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
-from gossamer.base.intrinsics import list_with_room, upper
+from gossamer.base.intrinsics import list_with_room, push, upper
 from gossamer.base.numbers import NotANumber, is_int64, parse_int64, to_int64
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command
@@ -225,7 +225,7 @@ def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat
             continue
         # Looking up a key removes it when it has expired.
         if not checks_expiry or (db.find(name) and (not has_type or db.found_type_name(name) == type_name)):
-            live.append(name)
+            push(live, name)
     return live
 
 

@@ -51,6 +51,7 @@ _COUNT_MAX: Final = 0x7FFFFFFFFFFFFFFF // 16
 _COUNT_DEFAULT: Final = 100
 _ATTEMPTS_PER_COUNT: Final = 10
 _STEP: Final = 128
+_LAST_DIGIT: Final = 57
 
 
 @final
@@ -197,6 +198,8 @@ def xclaim(session: Session, argv: list[bytes]) -> None:
     claim.min_idle_ms = max(integer_argument_or(argv[4], message), 0)
     ids: list[bytes] = []
     for argument in argv[5:]:
+        if len(argument) > 0 and argument[0] > _LAST_DIGIT:  # an option, recognized without an exception
+            break
         try:
             ids.append(parse_id(argument, 0, True))
         except NotAnId:

@@ -204,8 +204,9 @@ class EngineInfo:
         engine = self.engine
         statistics = engine.statistics
         commands_us: i64 = 0
-        for command in engine.commands.requested():
-            commands_us += command.total_us
+        requested = engine.commands.requested()
+        for i in range(i64(len(requested))):
+            commands_us += requested[i].total_us
         cycles = statistics.cycles.rate()
         info_fields[b"eventloop_cycles"] = statistics.loop_cycles
         info_fields[b"eventloop_cycles_with_clients_processing"] = statistics.cycles_with_commands

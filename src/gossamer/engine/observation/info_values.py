@@ -97,12 +97,7 @@ class Slot:
         self.default: bytes = b""  # the line if no value is set
         self.is_numbered: bool = False  # it begins a run of lines: slave0, slave1 and so on
 
-    def write_line(self, out: BytesWriter) -> None:
-        if len(self.line) == 0:
-            self.line = self.formatted()
-        write_span(out, self.line, 0, len(self.line))
-
-    def formatted(self) -> bytes:
+    def format_line(self) -> bytes:
         out = BytesWriter()
         write_span(out, self.name, 0, len(self.name))
         out.append(58)
@@ -114,7 +109,8 @@ class Slot:
         else:
             out.write(b"%d" % value)
         write_number(out, 2, LINE_END)
-        return out.getvalue()
+        self.line = out.getvalue()
+        return self.line
 
 
 @final
@@ -194,11 +190,12 @@ class InfoFields:
     def write_section(self, out: BytesWriter, section: bytes, compat: Compat) -> None:
         """Append the lines of a section's fields."""
         for slot in self.layout_of(section, compat):
-            if slot.generation != self.generation:
-                write_span(out, slot.default, 0, len(slot.default))
-                continue
-            slot.write_line(out)
-            if slot.is_numbered:
+            is_set = slot.generation == self.generation
+            line = slot.line if is_set else slot.default
+            if is_set and len(line) == 0:
+                line = slot.format_line()
+            write_span(out, line, 0, len(line))
+            if is_set and slot.is_numbered:
                 self.write_following(out, slot.name[:-1])
 
     def write_following(self, out: BytesWriter, stem: bytes) -> None:
@@ -207,7 +204,7 @@ class InfoFields:
         while (slot := self.slots.get(stem + format_int(number))) is not None:
             if slot.generation != self.generation:
                 return
-            slot.write_line(out)
+            out.write(slot.line or slot.format_line())
             number += 1
 
 
