@@ -8,7 +8,7 @@ import pytest
 
 from gossamer import Server
 from gossamer.ops.common.read_commands import requests_in
-from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, KeyTally
+from gossamer.ops.data.dataset import KeyTally
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
 from gossamer.ops.data.writer import KeyWriter, encoded_for
 from gossamer.rdb.analysis.key_fingerprints import KeyFingerprints
@@ -18,6 +18,7 @@ from gossamer.rdb.transfer.entries import EntryReader
 from gossamer.rdb.transfer.entry_batches import batches_of
 from gossamer.rdb.transfer.entry_times import ends_ms, has_expired, shifted, with_fields_expiring
 from gossamer.rdb.transfer.write_requests import LARGE_BYTES, RequestEncoder, crc_table, payload_checksum
+from gossamer.rdb.types.foreign import LOST_FIELD_EXPIRY
 from gossamer.resp.pipelines import requests_bytes
 
 FILES = sorted((Path(__file__).resolve().parents[1] / "data" / "rdb").glob("*.rdb"))

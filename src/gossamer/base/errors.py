@@ -55,6 +55,10 @@ class CorruptError(GossamerError):
         return f"damaged: {self}"
 
 
+class TruncatedError(CorruptError):
+    """The input ends before its content does."""
+
+
 class UnsupportedError(CorruptError):
     """The input may be intact, but holds something that this release cannot load."""
 

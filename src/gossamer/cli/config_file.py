@@ -16,7 +16,7 @@ from gossamer.engine.access.managing import user_hints
 from gossamer.engine.dispatch.shared_changes import USER
 from gossamer.engine.engine import Engine
 from gossamer.ops.admin.config_apply import WantedState
-from gossamer.replication.group.file_values import values_in, without_line
+from gossamer.replication.group.file_values import InvalidUsers, values_in, without_line
 from gossamer.replication.group.shared_values import SharedValues
 from gossamer.server.assembly import assemble_engine
 from gossamer.server.config_backend import DetachedBackend
@@ -89,7 +89,7 @@ def read_wanted(file: str, aclfile: str, compat: bytes) -> WantedState:
     try:
         entries = values_in(config, engine.acl)
     except ConfigError as error:
-        raise ConfigError(f"{file}: {user_error(str(error), config, backend, engine)}") from None
+        raise ConfigError(f"{file}: {user_error(error, engine)}") from None
     if not backend.lines():
         raise ConfigError(f"{file} has no directive and no user")
     if has_only_users(content) and not aclfile:
@@ -108,22 +108,12 @@ def line_error(error: FileError) -> str:
     return " ".join([without_line(error), *hints])
 
 
-def user_error(message: str, config: Config, backend: LocalFiles, engine: Engine) -> str:
-    """With the server's hints for the lines that the message names."""
-    if aclfile := config.settings.aclfile:
-        numbers = re.findall(re.escape(aclfile.decode(errors="replace")) + r":(\d+)", message)
-        lines = list(numbered_lines(backend.read_file(aclfile)).items()) if numbers else []
-    else:
-        numbers = re.findall(r"^line (\d+)", message)
-        lines = [(number, line) for number, line, _ in config.users]
-    hints = [
-        f"Line {number}: {hint}"
-        for number, line in lines
-        if str(number) in numbers
-        for hint in user_hints(engine, line)
-    ]
+def user_error(error: ConfigError, engine: Engine) -> str:
+    """With the server's hints for the invalid lines."""
+    lines = error.lines if isinstance(error, InvalidUsers) else []
+    hints = [f"Line {each.number}: {hint}" for each in lines for hint in user_hints(engine, each.line)]
     # A wrong separator joins a rule to the next one, which may be a password.
-    message = re.sub(r"(?<=\S)[^ -~]+[<>][^ ]*", "...", message)
+    message = re.sub(r"(?<=\S)[^ -~]+[<>][^ ]*", "...", str(error))
     return " ".join([f"{message.rstrip('.')}.", *hints])
 
 

@@ -208,10 +208,10 @@ def diff(arguments: Arguments) -> None:
 
 def write_options(arguments: Arguments, is_strict: bool) -> WriteOptions:
     from gossamer.ops.common.progress import Progress
-    from gossamer.ops.files.rdb_files import ANY_LOSS, BOOKKEEPING, DOWNGRADES, WriteOptions
+    from gossamer.ops.files.rdb_files import BOOKKEEPING, DOWNGRADES, WriteOptions
 
     check_output(arguments, arguments.output)
-    accepted = ANY_LOSS if arguments.allow_loss else (BOOKKEEPING,) if is_strict else DOWNGRADES
+    accepted = None if arguments.allow_loss else BOOKKEEPING if is_strict else DOWNGRADES
     return WriteOptions(
         arguments.to,
         arguments.force,

@@ -13,7 +13,7 @@ from typing import Final, final
 from librt.strings import read_f64_le, read_i16_le, read_i32_be, read_i32_le, read_i64_be, read_i64_le
 from mypy_extensions import i64
 
-from gossamer.base.errors import CorruptError
+from gossamer.base.errors import CorruptError, TruncatedError
 from gossamer.base.intrinsics import cut
 from gossamer.base.numbers import format_int
 from gossamer.datatypes.back_lengths import LONG, in_form
@@ -90,6 +90,9 @@ class Input:
 
     def fail(self, reason: str) -> CorruptError:
         return CorruptError(reason, int(self.origin + self.position))
+
+    def ends_early(self) -> TruncatedError:
+        return TruncatedError("Input ends inside a value", int(self.origin + self.position))
 
     def fail_at(self, reason: str, offset: i64) -> CorruptError:
         return CorruptError(reason, int(offset))
@@ -171,10 +174,10 @@ class Input:
     def _refill(self, size: i64) -> None:
         """Make at least `size` bytes available at `position`."""
         if size > self.remaining():
-            raise self.fail("Input ends inside a value")
+            raise self.ends_early()
         read = self.read
         if read is None:
-            raise self.fail("Input ends inside a value")
+            raise self.ends_early()
         if self.checksum_enabled:
             self.checksum()
         sink = self._copy_sink
@@ -195,7 +198,7 @@ class Input:
                 wanted = rest
             piece = read(int(wanted))
             if len(piece) == 0:
-                raise self.fail("Input ends inside a value")
+                raise self.ends_early()
             pieces.append(piece)
             have += len(piece)
         self.origin += self.position
@@ -367,7 +370,7 @@ class Input:
                 self.position -= 1
                 raise self.fail("Unknown form of a string")
         if size > self.remaining():
-            raise self.fail("Input ends inside a value")
+            raise self.ends_early()
         self.skip(size)
 
     # -- skipping strings while measuring them --------------------------------------------------------------
@@ -387,7 +390,7 @@ class Input:
             if size > self.end - self.position:
                 if size > CHUNK_BYTES:
                     if size > self.remaining():
-                        raise self.fail("Input ends inside a value")
+                        raise self.ends_early()
                     self.skip(size)
                     return size
                 self._refill(size)

@@ -137,7 +137,7 @@ def test_a_users_line_recreates_the_user(compat):
     line = world.engine.acl.lines()[1]
     assert line.startswith(b"user u on ")
     users, errors = world.engine.acl.parsed(b"f", line)
-    assert errors == b""
+    assert errors == []
     assert users[b"u"].text() == world.engine.acl.users[b"u"].text()
 
 

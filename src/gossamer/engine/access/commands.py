@@ -24,6 +24,7 @@ from gossamer.engine.access.users import (
     DENIED_KEY,
     OpenParenthesis,
     RuleRefused,
+    load_error,
 )
 from gossamer.engine.dispatch.shared_changes import USER
 from gossamer.engine.engine import Caller
@@ -248,7 +249,8 @@ def acl_load(client: Caller, argv: list[bytes]) -> None:
     if carried is None:
         users, errors = read_users(engine, acl_file_of(client))
     else:
-        users, errors = engine.acl.parsed(b"aclfile", carried)
+        users, invalid = engine.acl.parsed(b"aclfile", carried)
+        errors = load_error(invalid)
     if errors:
         raise CommandError(b"ERR " + errors.replace(b"\r", b" ").replace(b"\n", b" "))
     if listener is not None and carried is None:

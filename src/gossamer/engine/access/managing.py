@@ -8,11 +8,17 @@ from typing import Final
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
-from gossamer.base.text_files import plain_text
 from gossamer.config.config import Config
 from gossamer.config.file import FileError
 from gossamer.engine.access.rules import SYNTAX, has_blanks
-from gossamer.engine.access.users import DEFAULT_USER, OpenParenthesis, RuleRefused, User, check_declaration
+from gossamer.engine.access.users import (
+    DEFAULT_USER,
+    OpenParenthesis,
+    RuleRefused,
+    User,
+    check_declaration,
+    load_error,
+)
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 
@@ -192,13 +198,11 @@ def read_users(engine: Engine, path: bytes) -> tuple[dict[bytes, User], bytes]:
     except OSError as error:
         reason = (error.strerror or str(error)).encode()
         return {}, b"Error loading ACLs, opening file '" + path + b"': " + reason
-    users, errors = engine.acl.parsed(path, content)
-    if not errors:
-        return users, b""
-    for number, line in enumerate(plain_text(content).split(b"\n"), 1):
-        if any(path + b":%d%s" % (number, end) in errors for end in (b":", b" ")):
-            for hint in user_hints(engine, line):
-                errors += f"\nHint: line {number}: {hint}".encode()
+    users, invalid = engine.acl.parsed(path, content)
+    errors = load_error(invalid)
+    for each in invalid:
+        for hint in user_hints(engine, each.line):
+            errors += f"\nHint: line {each.number}: {hint}".encode()
     return users, errors
 
 

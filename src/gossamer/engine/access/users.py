@@ -362,6 +362,16 @@ def merged_selectors(words: list[bytes], merges_open_ones: bool) -> list[bytes]:
 
 
 @final
+class LineError:
+    """A line that does not declare a valid user. `line` may have a password, so only `message` is shown."""
+
+    def __init__(self, number: int, line: bytes, message: bytes) -> None:
+        self.number: int = number
+        self.line: bytes = line
+        self.message: bytes = message
+
+
+@final
 class Acl:
     """The users of one server."""
 
@@ -441,15 +451,16 @@ class Acl:
 
     # -- ACL files ----------------------------------------------------------------------------------------
 
-    def parsed(self, path: bytes, content: bytes) -> tuple[dict[bytes, User], bytes]:
-        """Parse an ACL file. Returns its users and all errors as one message (empty if none)."""
+    def parsed(self, path: bytes, content: bytes) -> tuple[dict[bytes, User], list[LineError]]:
+        """Parse an ACL file. Returns its users, and its invalid lines."""
         users: dict[bytes, User] = {}
-        errors: list[bytes] = []
+        invalid: list[LineError] = []
         for number, raw in enumerate(plain_text(content).rstrip(b"\0").split(b"\n"), 1):
             line = raw.strip(b" \t\r\n")
             if not line or line.startswith(b"#"):
                 continue
             location = path + b":%d" % number
+            errors: list[bytes] = []
             words = line.split(b" ")
             if b"\t" in words[0]:
                 words = line.split()  # split at tabs only here: in other lines, a password may hold one
@@ -463,11 +474,11 @@ class Acl:
                 errors.append(b"WARNING: Duplicate user '%s' found on line %d. " % (words[1], number))
             else:
                 users[words[1]] = self.declared(words[1], words[2:], location, errors)
-        if errors:
-            errors.append(NOTHING_CHANGED)
+            if errors:
+                invalid.append(LineError(number, line, b"".join(errors)))
         if DEFAULT_USER not in users:
             users[DEFAULT_USER] = self.initial_default_user()
-        return users, b"".join(errors)
+        return users, invalid
 
     def declared(self, name: bytes, words: list[bytes], location: bytes, errors: list[bytes]) -> User:
         """Parse one line into a user, appending any problems to `errors`."""
@@ -491,6 +502,11 @@ class Acl:
                     errors.append(location + b": " + error.reason + b". ")
                     has_reported = True
         return user
+
+
+def load_error(invalid: list[LineError]) -> bytes:
+    """Redis's message for an ACL file with these lines; empty if there are none."""
+    return b"".join([each.message for each in invalid]) + NOTHING_CHANGED if invalid else b""
 
 
 def is_missing(error: RuleError) -> bool:

@@ -30,7 +30,6 @@ PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is be
 STANDBY_PREFIX: Final = b"gossamer:standby:{"  # the records of `gossamer standby`; not copied
 ANCHOR_KEY: Final = STANDBY_PREFIX + b"265b}"  # the one in slot 0
 AUX_OMITTED: Final = b"gossamer-omitted"  # an RDB aux field: something that SCAN could not read
-LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"  # as `rdb/types/hashes.py` reports it
 SHOWN_BYTES: Final = 120
 TIME_MAX_MS: Final = (1 << 63) - 1
 

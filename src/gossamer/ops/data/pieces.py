@@ -16,14 +16,14 @@ from gossamer.base.crc16 import key_slot
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.ops.common.client import Reply, unless_denied
-from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text
+from gossamer.ops.data.dataset import PARTIAL_PREFIX, DataError, key_text
 from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.rdb.analysis.elements import ElementVisitor
 from gossamer.rdb.analysis.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_ZSET
 from gossamer.rdb.registry import TYPES, kind_of
 from gossamer.rdb.transfer.entries import Entry
-from gossamer.rdb.types.foreign import LOST_MEMBER_EXPIRY
+from gossamer.rdb.types.foreign import LOST_FIELD_EXPIRY, LOST_IDEMPOTENCY, LOST_MEMBER_EXPIRY
 from gossamer.rdb.types.stream_commands import commands_of_stream
 from gossamer.rdb.value_type import ValueType
 
@@ -34,8 +34,8 @@ LOST_WITHOUT: Final = {
     b"HPEXPIREAT": LOST_FIELD_EXPIRY,
     b"SPEXPIREAT": LOST_MEMBER_EXPIRY,
     b"XNACK": "streams without their released entries",
-    b"XCFGSET": "streams without their idempotency ids and limits",
-    b"XIDMPRECORD": "streams without their idempotency ids and limits",
+    b"XCFGSET": LOST_IDEMPOTENCY,
+    b"XIDMPRECORD": LOST_IDEMPOTENCY,
 }
 
 

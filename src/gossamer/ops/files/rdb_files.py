@@ -22,14 +22,7 @@ from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.outcome import Document
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
-from gossamer.ops.data.dataset import (
-    LOST_FIELD_EXPIRY,
-    is_standby_record,
-    key_text,
-    loss_documents,
-    loss_lines,
-    now_ms,
-)
+from gossamer.ops.data.dataset import is_standby_record, key_text, loss_documents, loss_lines, now_ms
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.ops.data.reader import Discarding
@@ -49,7 +42,13 @@ from gossamer.rdb.format import (
 from gossamer.rdb.packed.ambiguous import form_of_file
 from gossamer.rdb.transfer.conversion import LOST_MODULE, Converter
 from gossamer.rdb.transfer.entries import EntryReader
-from gossamer.rdb.types.foreign import LOST_PROTECTION
+from gossamer.rdb.types.foreign import (
+    LOST_CONSUMER_TIMES,
+    LOST_FIELD_EXPIRY,
+    LOST_IDEMPOTENCY,
+    LOST_PROTECTION,
+    LOST_STREAM_COUNTERS,
+)
 from gossamer.rdb.writer import Writer
 
 # The RDB version for each server: the newest one that all releases with that version number can read.
@@ -69,10 +68,9 @@ TARGETS: Final = {
     "valkey-9.2": 81,
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
-BOOKKEEPING: Final = "streams without"  # prefix of the losses that affect only a stream's counters and times
+BOOKKEEPING: Final = (LOST_STREAM_COUNTERS, LOST_CONSUMER_TIMES, LOST_IDEMPOTENCY)  # no entry is lost
 # `convert` and `merge` only list these losses and still succeed: scripts rely on that.
-DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
-ANY_LOSS: Final = ("",)
+DOWNGRADES: Final = (*BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
 
 Ranges = Sequence[tuple[int, int]]
 
@@ -83,7 +81,7 @@ class WriteOptions:
 
     target: str  # the server that will load the files; empty: as the sources
     replaces: bool
-    accepted: tuple[str, ...]  # the losses that are not errors, by the beginning of their descriptions
+    accepted: tuple[str, ...] | None  # the losses that are not errors; None: all
     progress: Progress
     document: Document  # gets the result
 
@@ -149,7 +147,7 @@ class Transfer(Head):
         self.read += losses.counts.get(LOST_MODULE, 0)
         dropped = self.read - self.filtered - converter.keys
         self.files[0].report(self.extras, losses, self.keeps_modules)
-        if not all(what.startswith(options.accepted) for what in losses.counts):
+        if options.accepted is not None and any(what not in options.accepted for what in losses.counts):
             drops_modules = not self.keeps_modules and (self.extras.modules or LOST_MODULE in losses.counts)
             advice = "--keep-modules carries the data of modules, " if drops_modules else ""
             raise RdbToolError(

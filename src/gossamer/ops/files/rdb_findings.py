@@ -8,7 +8,7 @@ exception: keys that occur twice in a database are not found, since that would n
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
-from gossamer.base.errors import CorruptError, NewerVersionError
+from gossamer.base.errors import CorruptError, NewerVersionError, TruncatedError
 from gossamer.base.limits import Limits
 from gossamer.base.quoting import quote
 from gossamer.ops.common.amounts import number_of
@@ -22,7 +22,6 @@ from gossamer.rdb.registry import TYPES
 
 CHECKSUM_BYTES: Final = 8
 SHOWN_BYTES: Final = 100
-ENDS_EARLY: Final = "Input ends inside a value"  # the error text of rdb/input.py
 
 # Type byte -> the type as in the reply to TYPE, and the encoding in the file.
 FORMS: Final[dict[int, tuple[str, str]]] = {
@@ -149,7 +148,7 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
         error.offset,
         doing,
         at_checksum,
-        error.reason == ENDS_EARLY,
+        isinstance(error, TruncatedError),
         isinstance(error, NewerVersionError),
     )
 

@@ -57,6 +57,7 @@ from gossamer.rdb.output import Output, run_steps
 from gossamer.rdb.packed.legacy import ziplist_entries, zipmap_entries
 from gossamer.rdb.packed.plain import write_plain
 from gossamer.rdb.packed.sanitize import checked_count
+from gossamer.rdb.types.foreign import LOST_FIELD_EXPIRY
 from gossamer.rdb.types.hashtables import AT_ONCE_MAX, table_steps
 from gossamer.rdb.types.templates import is_templated, templated_pairs
 from gossamer.rdb.value_type import ITEMS_PER_COMMAND, Form, ValueType, in_batches
@@ -346,7 +347,7 @@ class HashType(ValueType):
     ) -> Value | None:
         if self.version_for(value, version, False) == version:
             return value
-        lost.append("hashes whose fields no longer expire")
+        lost.append(LOST_FIELD_EXPIRY)
         return _without_expiry(cast(Hash, value), now_ms)
 
     def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:

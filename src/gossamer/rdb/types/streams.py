@@ -61,6 +61,7 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.output import Output, run_steps
+from gossamer.rdb.types.foreign import LOST_CONSUMER_TIMES, LOST_IDEMPOTENCY, LOST_STREAM_COUNTERS
 from gossamer.rdb.types.stream_commands import stream_commands
 from gossamer.rdb.value_type import Form, ValueType
 
@@ -411,12 +412,12 @@ class StreamType(ValueType):
     ) -> Value | None:
         stream = cast(Stream, value)
         if version < VERSION_WITH_LISTPACKS and has_history(stream):
-            lost.append("streams without their counters of deleted and read entries")
+            lost.append(LOST_STREAM_COUNTERS)
         elif version < VERSION_WITH_SET_LISTPACK and type_byte >= TYPE_STREAM_LISTPACKS_3:
             if any([len(group.consumers) > 0 for group in stream.groups.values()]):
-                lost.append("streams without the time when their consumers last succeeded")
+                lost.append(LOST_CONSUMER_TIMES)
         if stream.producers is not None and not includes(version, VERSION_WITH_IDEMPOTENCE):
-            lost.append("streams without their idempotency ids and limits")
+            lost.append(LOST_IDEMPOTENCY)
             stream.producers = None
         if _has_released(stream) and not includes(version, VERSION_WITH_ARRAYS):
             lost.append('streams whose released entries now belong to the consumer ""')

@@ -9,7 +9,7 @@ from gossamer.config.config import Config
 from gossamer.config.file import FileError, start
 from gossamer.config.shared import is_shared
 from gossamer.engine.access.managing import USERS_AND_FILE
-from gossamer.engine.access.users import DEFAULT_USER, Acl, OpenParenthesis, RuleRefused, User
+from gossamer.engine.access.users import DEFAULT_USER, Acl, LineError, OpenParenthesis, RuleRefused, User
 from gossamer.engine.dispatch.shared_changes import SETTING, USER
 from gossamer.replication.group.shared_state import Entries
 from gossamer.replication.group.shared_values import SEARCH_SETTINGS
@@ -29,6 +29,14 @@ def reread(config: Config) -> Config:
         return start(argv, config.backend.detached(directory, standard_input), compat)
     except FileError as error:
         raise ConfigError(without_line(error)) from None
+
+
+class InvalidUsers(ConfigError):
+    """Lines of a configuration or ACL file that declare no valid user."""
+
+    def __init__(self, lines: list[LineError]) -> None:
+        super().__init__(b"".join(each.message for each in lines).decode(errors="replace").strip())
+        self.lines = lines
 
 
 def without_line(error: FileError) -> str:
@@ -54,20 +62,19 @@ def users_in(config: Config, server: Acl) -> dict[bytes, User]:
         raise ConfigError(USERS_AND_FILE)
     if path:
         try:
-            users, errors = acl.parsed(path, config.backend.read_file(path))
+            users, invalid = acl.parsed(path, config.backend.read_file(path))
         except OSError as error:
             raise ConfigError(f"cannot read {path.decode(errors='replace')}: {error.strerror}") from None
-        if errors:
-            raise ConfigError(errors.partition(b"WARNING: ACL errors")[0].decode(errors="replace").strip())
+        if invalid:
+            raise InvalidUsers(invalid)
         return users
     acl.default = acl.initial_default_user()
     acl.set_default_password(config.settings.requirepass)
     users = {DEFAULT_USER: acl.default}
-    for number, _, words in config.users:
+    for number, line, words in config.users:
         try:
             users[words[1]] = acl.with_rules(acl.new_user(words[1]), words[2:])
         except (OpenParenthesis, RuleRefused) as refused:
-            raise ConfigError(
-                f"line {number}: the user {words[1].decode(errors='replace')}: {refused}"
-            ) from None
+            message = f"line {number}: the user {words[1].decode(errors='replace')}: {refused}"
+            raise InvalidUsers([LineError(number, line, message.encode(errors="replace"))]) from None
     return users
