@@ -8,8 +8,6 @@ from typing import Any, Final
 
 if sys.platform == "win32":
     from gossamer.system import win32
-else:
-    import resource
 
 MACH_TASK_BASIC_INFO: Final = 20  # of task_info(): virtual size, resident size, and 32 more bytes
 
@@ -24,6 +22,8 @@ def resident_bytes() -> int:
         with io.FileIO("/proc/self/statm") as file:  # not open(), which the test kit's user may have mocked
             return int(file.read(256).split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:  # without /proc, only the peak is known
+        import resource
+
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
 
 
@@ -55,6 +55,8 @@ def processor_times() -> tuple[float, float, float, float]:
     if sys.platform == "win32":
         times = os.times()
         return times.system, times.user, times.children_system, times.children_user
+    import resource
+
     own = resource.getrusage(resource.RUSAGE_SELF)
     children = resource.getrusage(resource.RUSAGE_CHILDREN)
     return own.ru_stime, own.ru_utime, children.ru_stime, children.ru_utime
@@ -78,6 +80,8 @@ def grant_descriptors(wanted: int) -> int:
     """Raise the open file limit to `wanted`, or as far as the system allows; returns the result."""
     if sys.platform == "win32":
         return wanted  # sockets do not count as files
+    import resource
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft >= wanted or soft == resource.RLIM_INFINITY:
         return wanted
