@@ -62,6 +62,12 @@ def test_sums_and_scans_cover_exactly_their_range(share):
         assert client.call("ARSCAN", *ends) == client.call("ARSCAN", *ends, "LIMIT", 1000)
 
 
+def test_a_sum_skips_the_elements_that_are_no_numbers():
+    client = new_client(REDIS_88)
+    client.call("ARSET", "a", 0, "1", "text", "", "+.5", "1e", "0x10", "1e99999", "-2e1", "info", "3 ")
+    assert client.answer("AROP", "a", 0, 99, "SUM") == b"-2.5"
+
+
 @pytest.mark.processes
 def test_the_directives_shape_the_slices():
     with start_gossamer("redis:8.8") as server, server.client() as client:

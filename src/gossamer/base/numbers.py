@@ -318,6 +318,11 @@ def _number_shape(data: bytes) -> i64:
     return _HEXADECIMAL if hexadecimal else _DECIMAL
 
 
+def has_number_syntax(data: bytes) -> bool:
+    """Whether strtod reads the whole of `data`, whatever its range. Cheaper than the exception of a parser."""
+    return _number_shape(data) != _NO_NUMBER
+
+
 def _has_significand(data: bytes) -> bool:
     """Whether a decimal has a non-zero digit before its exponent."""
     for code in data:

@@ -13,6 +13,7 @@ from gossamer.base.numbers import (
     INT64_MAX,
     NotANumber,
     format_int,
+    has_number_syntax,
     is_infinite_long_double,
     parse_int64,
     parse_long_double,
@@ -239,6 +240,8 @@ def long_double_of(text: bytes) -> tuple[bool, int, int]:
     is_integer, number = parse_int64(text)
     if is_integer:
         return True, int(number), 0
+    if not has_number_syntax(text):
+        return False, 0, 0
     try:
         significand, exponent = parse_long_double(text)
     except NotANumber:
