@@ -20,7 +20,7 @@ from conformance.groups.geo import RESULTS
 place = pair(either("13.1", "13.5", "14", "15.2", "-20"), either("37", "37.6", "38.2", "39", "-60"))
 polygon = sequence("BYPOLYGON", number(4, 4, 4, 3, 2), many(place, 4, 4))
 FILTERS = {
-    "DB": number(0, 1, 99),
+    "DB": number(0, 1, 99, 2**31),
     "FLAGS": either("N", "x", "Q"),
     "CAPA": either("r", "z"),
     "USER": either("default", "nobody"),

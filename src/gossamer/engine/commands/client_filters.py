@@ -4,7 +4,6 @@ from typing import Final, final
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64
-from gossamer.commands.arguments import integer_argument_or
 from gossamer.engine.client import Client
 from gossamer.engine.clients.listing import client_capabilities, client_flags, client_type
 from gossamer.engine.engine import Caller
@@ -62,7 +61,7 @@ class ClientFilter:
         if kind in (b"maxage", b"idle") and integer_filter(name, value) < 1:
             raise CommandError(b"ERR " + name + b" should be greater than 0")
         last_db = len(caller.keyspace.databases) - 1
-        if kind == b"db" and not 0 <= integer_filter(name.upper(), value) <= last_db:
+        if kind == b"db" and not 0 <= integer_filter(name.upper(), value, 32) <= last_db:
             raise CommandError(b"ERR " + name.upper() + b" number should be between 0 and %d" % last_db)
         if kind == b"user" and value not in caller.engine.acl.users:
             raise CommandError(b"ERR No such user '" + quoted(value) + b"'")
@@ -95,8 +94,10 @@ class ClientFilter:
         return clients
 
 
-def integer_filter(name: bytes, value: bytes) -> int:
-    return int(integer_argument_or(value, b"ERR " + name + b" is not an integer or out of range"))
+def integer_filter(name: bytes, value: bytes, bits: int = 64) -> int:
+    if not (is_int64(value) and -(1 << bits - 1) <= int(value) < 1 << bits - 1):
+        raise CommandError(b"ERR " + name + b" is not an integer or out of range")
+    return int(value)
 
 
 def matches(client: Client, kind: bytes, values: set[bytes]) -> bool:
