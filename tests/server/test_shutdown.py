@@ -1,8 +1,9 @@
-"""What a shutdown does to a script that runs."""
+"""What a shutdown of the server, or of the caller's sending side, does to a script that runs."""
 
 from __future__ import annotations
 
 import contextlib
+import socket
 from pathlib import Path
 
 import pytest
@@ -63,3 +64,15 @@ def test_a_script_that_is_cut_off_without_saving_leaves_nothing(kind: str, tmp_p
             assert server.process is not None and server.process.wait(60) == 0
     with start(kind, tmp_path, "append only file") as server, server.client() as client:
         assert client.call("DBSIZE").value == 0
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_caller_that_closes_its_sending_side_gets_the_replies(kind, tmp_path):
+    with start(kind, tmp_path, "") as server, server.client() as caller, server.client() as other:
+        caller.send_raw(b"EVAL 'while true do end' 0\r\nINCR after\r\n")
+        caller.socket.shutdown(socket.SHUT_WR)
+        for _ in range(3):  # iterations of the loop, in which the server can see the end of the input
+            wait_until(lambda: other.call("PING").raw.startswith(b"-BUSY"))
+        assert other.call("SCRIPT", "KILL").value == b"OK"
+        assert b"killed" in caller.read().raw and caller.read().value == 1
+        assert caller.socket.recv(1) == b""

@@ -321,6 +321,8 @@ class Connection(ClientEndpoint):
                 self.unwatch()
             elif self.tls is not None and self.tls.is_queued and self.tls.has_begun:
                 self.unwatch()  # requests may follow the handshake in the held input
+            elif self.processing:  # its own slow script runs the event loop
+                self.defer_input()
             elif self.client.wait is not None and self.client.wait.reason.survives_end:
                 self.defer_input()
             elif is_first and self.owes_replies():
