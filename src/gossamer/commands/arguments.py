@@ -30,6 +30,14 @@ def integer_argument_or(argument: bytes, message: bytes) -> i64:
         raise CommandError(message) from None
 
 
+def bounded_argument(argument: bytes, low: int, high: int, message: bytes) -> int:
+    """An integer from `low` to `high`; raises CommandError(message)."""
+    value = int(integer_argument_or(argument, message))
+    if not low <= value <= high:
+        raise CommandError(message)
+    return value
+
+
 def int32_argument(argument: bytes) -> i64:
     """A signed 32-bit integer; raises CommandError."""
     value = integer_argument(argument)

@@ -4,6 +4,7 @@ from typing import Final, final
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64
+from gossamer.commands.arguments import bounded_argument
 from gossamer.engine.client import Client
 from gossamer.engine.clients.listing import client_capabilities, client_flags, client_type
 from gossamer.engine.engine import Caller
@@ -95,9 +96,9 @@ class ClientFilter:
 
 
 def integer_filter(name: bytes, value: bytes, bits: int = 64) -> int:
-    if not (is_int64(value) and -(1 << bits - 1) <= int(value) < 1 << bits - 1):
-        raise CommandError(b"ERR " + name + b" is not an integer or out of range")
-    return int(value)
+    """A signed integer that fits into `bits`; raises CommandError."""
+    limit = 1 << (bits - 1)
+    return bounded_argument(value, -limit, limit - 1, b"ERR " + name + b" is not an integer or out of range")
 
 
 def matches(client: Client, kind: bytes, values: set[bytes]) -> bool:

@@ -3,7 +3,7 @@
 from typing import Final
 
 from gossamer.base.errors import CommandError
-from gossamer.commands.arguments import integer_argument_or
+from gossamer.commands.arguments import bounded_argument
 from gossamer.commands.table import Command
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_commands import container_help
@@ -16,18 +16,11 @@ from gossamer.resp.writer import ReplyWriter
 SLOTS: Final = 16384
 
 
-def bounded(argument: bytes, low: int, high: int, message: bytes) -> int:
-    value = int(integer_argument_or(argument, message))
-    if not low <= value <= high:
-        raise CommandError(message)
-    return value
-
-
 def parse_metrics(session: HotKeys, argv: list[bytes]) -> int:
     """Read `METRICS count name ...`; returns the position after it."""
     if len(argv) < 4 or argv[2].upper() != b"METRICS":
         raise CommandError(b"ERR METRICS parameter is required")
-    end = 4 + bounded(argv[3], 1, 2, b"ERR METRICS count must be > 0 and <= 2")
+    end = 4 + bounded_argument(argv[3], 1, 2, b"ERR METRICS count must be > 0 and <= 2")
     if end > len(argv):
         raise CommandError(b"ERR METRICS count does not match number of metric types provided")
     names = [name.upper() for name in argv[4:end]]
@@ -46,11 +39,11 @@ def parse_slots(client: Caller, session: HotKeys, arguments: list[bytes]) -> Non
         raise CommandError(b"ERR SLOTS parameter cannot be used in non-cluster mode")
     if session.slots:
         raise CommandError(b"ERR SLOTS parameter already specified")
-    count = bounded(arguments[0], 1, SLOTS, b"ERR SLOTS count must be between 1 and 16384")
+    count = bounded_argument(arguments[0], 1, SLOTS, b"ERR SLOTS count must be between 1 and 16384")
     if count >= len(arguments):
         raise CommandError(b"ERR not enough slot numbers provided")
     for argument in arguments[1 : count + 1]:
-        slot = bounded(argument, 0, SLOTS - 1, b"ERR Invalid or out of range slot")
+        slot = bounded_argument(argument, 0, SLOTS - 1, b"ERR Invalid or out of range slot")
         if slot in session.slots:
             raise CommandError(b"ERR duplicate slot number")
         session.slots.add(slot)
@@ -73,13 +66,15 @@ def hotkeys_start(client: Caller, argv: list[bytes]) -> None:
             raise CommandError(SYNTAX)
         option, value = argv[index].upper(), argv[index + 1]
         if option == b"COUNT":
-            session.count = bounded(value, 1, 64, b"ERR COUNT must be between 1 and 64")
+            session.count = bounded_argument(value, 1, 64, b"ERR COUNT must be between 1 and 64")
         elif option == b"DURATION":
-            session.duration_ms = 1000 * bounded(
+            session.duration_ms = 1000 * bounded_argument(
                 value, 1, 1_000_000, b"ERR DURATION must be between 1 and 1000000"
             )
         elif option == b"SAMPLE":
-            session.sample_ratio = bounded(value, 1, 0x7FFFFFFF, b"ERR SAMPLE ratio must be positive")
+            session.sample_ratio = bounded_argument(
+                value, 1, 0x7FFFFFFF, b"ERR SAMPLE ratio must be positive"
+            )
         elif option == b"SLOTS":
             parse_slots(client, session, argv[index + 1 :])
             index += len(session.slots)

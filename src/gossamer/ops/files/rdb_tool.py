@@ -17,7 +17,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.dataset import loss_lines
 from gossamer.ops.data.extras import Extras
-from gossamer.ops.data.snapshot_file import writing
+from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, writing
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_reading import Head, RdbToolError, Selection, measure_source, read_source
 from gossamer.ops.files.rdb_report import KEYS, report_lines, report_object, spelled_cell
@@ -171,7 +171,7 @@ def write_extras(text: ProtocolText, extras: Extras, request: TextRequest) -> No
         if is_whole:
             text.emit([b"FUNCTION", b"LOAD", b"REPLACE", code])
         else:
-            losses.add("function libraries", name)
+            losses.add(LOST_FUNCTIONS, name)
     for line in loss_lines(losses):
         if is_whole and not request.allows_loss:
             raise RdbToolError(f"commands cannot carry {line} (--allow-loss accepts it)")
