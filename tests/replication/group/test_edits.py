@@ -1,5 +1,6 @@
 """An edit of the members' files applies once, by its meaning, and with all its restrictions."""
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -258,3 +259,29 @@ def test_a_handover_raises_no_alert_but_a_lost_majority_does():
         assert not raised
         group.partition(group.replicas[0])
         group.wait_for(lambda: raised == {"quorum-isolated"})
+
+
+LINES = [
+    "on >1 ~a +get",
+    "on >2 ~a +get",
+    "on >1 >2 ~a +get",
+    "off >1 ~a +get",
+    "on >1 ~b +set",
+    "on nopass ~a +get",
+]
+
+
+@pytest.mark.parametrize("is_first_taken", [False, True])
+def test_a_second_edit_takes_effect_whether_or_not_the_group_took_the_first(is_first_taken):
+    """A member that stops just after an edit does not know. A rollback must not leave the user without a password."""
+    engine = assemble_engine(ManualClock())
+    values, key = SharedValues(engine), b"user:app"
+    lines = [b"", *[b" " + values.parse_user(b"app", each.encode()).text() for each in LINES]]
+    for first, second, third in product(lines, repeat=3):
+        if second in (first, third):
+            continue
+        proposals = Proposals(SharedFile(SystemDisk(), "unused", engine.backends.log, SharedState()), values)
+        proposals.open[key] = Proposal(second, 1, first)
+        edit = Proposal(third, 1, proposals.base_of_edit(key, second, third))
+        merged = outcome(values, {key: second if is_first_taken else first}, {key: edit})[key]
+        assert values.meaning(key, merged) == values.meaning(key, third), (first, second, third, merged)

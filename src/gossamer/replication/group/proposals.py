@@ -15,13 +15,12 @@ from gossamer.replication.group.shared_state import Entries, number_in, pack, un
 from gossamer.replication.group.shared_values import DEFAULT_KEY, REQUIREPASS, SharedValues, describe
 from gossamer.replication.group.user_edits import (
     NO_PASSWORD,
+    base_of_two_edits,
     is_password_revoked,
     join_user,
     merge_user,
     passwords_of,
-    removed_parts,
     split_user,
-    with_parts,
 )
 from gossamer.replication.group.user_rights import is_open
 
@@ -86,13 +85,13 @@ class Proposals:
         self.record_start()
 
     def base_of_edit(self, key: bytes, old: bytes, new: bytes) -> bytes | None:
-        """The group may or may not have taken an earlier edit that is still open, so the removals of both count."""
+        """The group may or may not have taken an earlier edit that is still open, so the changes of both count."""
         if key not in self.open:
             return old
         base = self.open[key].before
         if base is None or not key.startswith(USER):
             return base
-        return with_parts(self.values, base or old, old, removed_parts(self.values, old, new))
+        return base_of_two_edits(self.values, base, old, new)
 
     def keep_login_required(self, proposal: Proposal) -> None:
         """A forgotten flag or file leaves the default user without a password. That must not open the whole group."""

@@ -67,6 +67,25 @@ def with_parts(values: SharedValues, value: bytes, source: bytes, parts: set[byt
     return join_user(UserParts(state, passwords, rights))
 
 
+def base_of_two_edits(values: SharedValues, first: bytes, second: bytes, third: bytes) -> bytes:
+    """A user that differs from `third` in every part in which `first` or `second` does."""
+    earlier, latest = [user for each in (second, first) if (user := split_user(each))], split_user(third)
+    if latest is None or not earlier:
+        return first or second
+    unedited = parts_of(values, first) & parts_of(values, second)
+    passwords = dict.fromkeys(each for user in earlier for each in user.passwords)
+    meaning = values.meaning_of_rules(latest.rights)
+    states = [user.state for user in earlier if user.state != latest.state]
+    rights = [user.rights for user in earlier if values.meaning_of_rules(user.rights) != meaning]
+    return join_user(
+        UserParts(
+            states[0] if states else latest.state,
+            [each for each in passwords if each in unedited or each not in latest.passwords],
+            rights[0] if rights else latest.rights,
+        )
+    )
+
+
 # -- what was removed -------------------------------------------------------------------------------------
 
 
