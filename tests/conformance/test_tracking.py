@@ -140,3 +140,27 @@ def test_the_same_one_of_several_overlapping_prefixes_is_named(compat: str) -> N
             return client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a").raw
 
     on_both(compat, scenario)
+
+
+@pytest.mark.parametrize("compat", RELEASES)
+def test_a_flush_and_its_invalidation_reach_the_caller_in_the_same_order(compat: str) -> None:
+    flushes = [
+        [("FLUSHALL",)],
+        [("FLUSHDB", "sync")],
+        [("FLUSHALL", "ASYNC")],
+        [("MULTI",), ("FLUSHALL", "SYNC"), ("EXEC",)],
+        [("EVAL", "return redis.call('FLUSHALL', 'SYNC')", "0")],
+        [("CONFIG", "SET", "lazyfree-lazy-user-flush", "yes"), ("FLUSHALL",)],
+        [("FLUSHALL", "SYNC")],
+    ]
+
+    def scenario(server: ServerProcess) -> list[object]:
+        client, told = server.client(3), []
+        client.call("CLIENT", "TRACKING", "ON")
+        for requests in flushes:
+            for words in requests:
+                client.send(*words)
+            told.append([client.read().raw for _ in range(len(requests) + 1)])
+        return told
+
+    on_both(compat, scenario)

@@ -195,6 +195,7 @@ class Compat:
         self.counts_volatile_items: bool =      row(".   .   .   .   .   .   .   .   x", at)
         self.commandstats_slowlog: bool =       row(".   .   .   .   x   x   x   .   .", at)
         self.latency_totals: bool =             row(".   .   .   .   .   .   .   .   x", at)
+        self.sync_flush_replies_last: bool =    row(".   .   x   x   x   x   x   .   .", at)
         self.debug_push_after_reply: bool =     row(".   x   x   x   x   x   x   x   x", at)
         self.debug_object_lfu: bool =           row(".   .   .   .   .   .   .   x   x", at)
         self.debug_object_by_policy: bool =     row(".   .   .   .   .   .   .   .   x", at)

@@ -274,6 +274,7 @@ def flushdb(session: Session, argv: list[bytes]) -> None:
     """FLUSHDB [ASYNC | SYNC]"""
     check_flush_options(argv)
     empty_database(session, session.db)
+    session.listener.before_flush_reply(argv)
     session.propagate(argv)  # also where there was nothing to flush
     session.reply.ok()
 
@@ -284,6 +285,7 @@ def flushall(session: Session, argv: list[bytes]) -> None:
     for database in session.keyspace.databases:
         empty_database(session, database)
     session.listener.on_flushed_all()
+    session.listener.before_flush_reply(argv)
     session.propagate(argv)  # also where there was nothing to flush
     session.reply.ok()
 

@@ -97,6 +97,7 @@ class Settings:
         self.hz: int = 0
         self.latency_monitor_threshold: int = 0
         self.latency_tracking: bool = False
+        self.lazyfree_lazy_user_flush: bool = False
         self.loading_process_events_interval_bytes: int = 0
         self.log_format: bytes = b""
         self.log_timestamp_format: bytes = b""

@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.lazy import Lazy
 from gossamer.base.limits import Limits
 from gossamer.commands.table import WRITE
-from gossamer.engine.client import LoopState
+from gossamer.engine.client import REPLY_ON, LoopState
 from gossamer.engine.clients.blocking import BlockedKeys
 from gossamer.engine.clients.pubsub import PubSub
 from gossamer.engine.clients.tracking import Tracking
@@ -130,6 +130,18 @@ class KeyspaceEvents(KeyspaceListener):
     def on_flushed_all(self) -> None:
         self.backends.snapshots.on_flushed_all()
         self.backends.replication.on_flushed_all()
+
+    def before_flush_reply(self, argv: list[bytes]) -> None:
+        """Some releases reply to a synchronous flush later, so the caller gets its invalidation first."""
+        tracking, client = self.tracking, self.loop_state.running
+        if not tracking.flush_due or not self.limits.compat.sync_flush_replies_last or client is None:
+            return
+        is_async: bool = (
+            argv[1].upper() == b"ASYNC" if len(argv) > 1 else tracking.settings.lazyfree_lazy_user_flush
+        )
+        if not is_async and self.loop_state.depth == 0 and client.reply_mode == REPLY_ON:
+            tracking.send_flush()
+            client.send_kept_pushes()
 
     def on_emptying(self, db_index: i64) -> None:
         self.modules.flushed(db_index)

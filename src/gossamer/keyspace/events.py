@@ -126,6 +126,9 @@ class KeyspaceListener:
     def on_flushed_all(self) -> None:
         """FLUSHALL has emptied every database, so a snapshot in progress is obsolete."""
 
+    def before_flush_reply(self, argv: list[bytes]) -> None:
+        """FLUSHDB or FLUSHALL has run, and is about to reply."""
+
     def on_swapping(self, first: i64, second: i64) -> None:
         """Two databases are about to be swapped."""
 
