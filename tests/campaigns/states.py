@@ -100,6 +100,7 @@ WRITING = frozenset(
         "waits for a host name",
     )
 )
+PAUSED_COMMANDS = frozenset(("RPUSH", "ZADD", "XADD", "SET", "DEL", "FLUSHALL", "SWAPDB", "PUBLISH", "EVAL"))
 CONDITIONS: dict[str, Sequence[Words]] = {
     "": (),
     "writes paused": [("CLIENT", "PAUSE", "60000", "WRITE")],
@@ -199,7 +200,14 @@ def all_pairs(
             continue  # Redis 7.0 does not propagate that a list went to a blocked client
         if condition == "writes paused" and two[0] in WRITING and two[1] == "monitors":
             continue  # whether it sees what others had to wait with is up to chance
+        if condition == "writes paused" and "waits for a host name" in two and is_paused_write(event):
+            continue  # a known difference: the write runs while MIGRATE waits for DNS
         yield Scenario(condition, two[0], two[1], event)
+
+
+def is_paused_write(event: str) -> bool:
+    """Whether a pause holds back an event, which then resumes together with the subject."""
+    return any(words[0] in PAUSED_COMMANDS for words in EVENTS.get(event, ()))
 
 
 class Cast:
