@@ -34,6 +34,9 @@ OWN_LOGINS = {
 WITHOUT_TLS = {
     # At maxclients, a TLS server closes the connection instead of sending its error.
     "bursts_of_connections_exceed_maxclients",
+    # These give the tool wrong TLS options.
+    "test_a_failure_of_the_tool_itself_is_no_outage",
+    "test_tls_options_for_a_plain_port_leave_the_server_running",
     # These name the plain port in a setting, or have a proxy that reads the packets.
     "test_a_firewall_blocks_the_bus_of_one_node",
     "test_a_node_announces_a_port_on_which_it_does_not_listen",

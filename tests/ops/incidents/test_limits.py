@@ -305,6 +305,38 @@ def test_failed_handshakes_and_uncounted_limits_are_named(tmp_path):
         assert "tls-auth-clients is yes" in findings(scene)["tls-handshakes"]["why"]
 
 
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["--cacert", "missing"],
+        ["--cacert", "ca.key"],
+        ["--cert", "ca.crt"],
+        ["--tls-ciphers", "unknown"],
+        ["--via", "ssh://127.0.0.1"],
+    ],
+    ids=" ".join,
+)
+def test_a_failure_of_the_tool_itself_is_no_outage(tmp_path, monkeypatch, options):
+    make_certificates(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("GOSSAMER_SSH", str(tmp_path / "missing"))
+    with Scene(REDIS) as scene:
+        document = json.loads(run_tool(["doctor", "--json", *options, *scene.arguments])[1])
+        assert [each["kind"] for each in document["findings"]] == ["login"]
+        assert [step["action"]["task"] for step in document["plans"][0]["steps"]] == ["check-tool"]
+        assert "login" not in findings(scene)
+
+
+def test_tls_options_for_a_plain_port_leave_the_server_running(monkeypatch):
+    monkeypatch.setattr("gossamer.ops.common.channel.TLS_TIMEOUT_S", 1.0)
+    with Scene(REDIS) as scene:
+        document = json.loads(run_tool(["doctor", "--json", "--insecure", *scene.arguments])[1])
+        operator = ProcessOperator([scene.server])
+        operator.true_conditions.add("lacks-tls")
+        operator.follow(document["plans"])
+        assert "down" not in findings(scene)
+
+
 def test_a_disconnection_shortly_before_the_run_is_reported():
     with Scene(REDIS, "--client-query-buffer-limit", "1mb") as scene:
         assert scene.once(["SET", "upload", b"x" * 2 * MB]) is None

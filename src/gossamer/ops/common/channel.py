@@ -123,12 +123,22 @@ class Channel:
         hint = CA_HINT if cause is ErrorCause.UNKNOWN_CA else None
         return Unreachable(self.address, reason_of(error), cause=cause, hint=hint)
 
+    def local_error(self, error: OSError, cause: ErrorCause) -> Unreachable:
+        """The error to raise after a failure to prepare a connection, which says nothing about the server."""
+        is_out_of_files = error.errno == errno.EMFILE
+        return Unreachable(
+            self.address, reason_of(error), cause=ErrorCause.OUT_OF_FILES if is_out_of_files else cause
+        )
+
     def open_socket(self, timeout_s: float) -> socket.socket:
         address = self.address
         if self.access.via and not address.path:
             from gossamer.ops.common.tunnel import Tunnel
 
-            self.tunnel = Tunnel(self.access.via, address)
+            try:
+                self.tunnel = Tunnel(self.access.via, address)
+            except OSError as error:
+                raise self.local_error(error, ErrorCause.TUNNEL) from None
             sock = self.tunnel.socket
             sock.settimeout(max(timeout_s, TUNNEL_TIMEOUT_S))
         elif address.path:
@@ -146,7 +156,10 @@ class Channel:
         from gossamer.ops.common.socket_errors import handshake_cause
         from gossamer.ops.common.tls import NAME_MISMATCHES, may_be_plaintext, server_names, tls_context
 
-        context = tls_context(tls)
+        try:
+            context = tls_context(tls)
+        except OSError as error:
+            raise self.local_error(error, ErrorCause.TLS_OPTIONS) from None
         names = server_names(self.address, tls)
         for name in names:
             plain = self.open_socket(timeout_s)

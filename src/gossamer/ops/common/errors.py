@@ -64,6 +64,7 @@ class ErrorCause(StrEnum):
     USAGE = "usage"  # the command line is wrong
     NOT_ALLOWED = "not-allowed"  # the address is not in `allowed-peers`
     OUT_OF_FILES = "out-of-files"
+    TLS_OPTIONS = "tls-options"  # its own certificates or ciphers cannot be used
     NOT_CONNECTED = "not-connected"  # the first attempt to connect has not ended
     OTHER_SERVER = "other-server"  # an unrelated server answers at the address
 

@@ -15,7 +15,10 @@ from gossamer.ops.sampling.client_list import clients_of
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 
 DOWN: Final = Kind("down", "A server accepts no connection, or does not answer.")
-LOGIN: Final = Kind("login", "A server refuses the monitor's login, or the TLS handshake fails.")
+LOGIN: Final = Kind(
+    "login",
+    "A server refuses the monitor's login, the TLS handshake fails, or the monitor cannot open connections.",
+)
 SLOW_ANSWERS: Final = Kind("slow-answers", "A server accepts connections, but takes seconds to answer.")
 BUSY_SCRIPT: Final = Kind("busy-script", "A script or a function blocks the server.")
 LOADING: Final = Kind("loading", "The server is loading its data.")

@@ -1,4 +1,4 @@
-"""The findings for a server that runs, but refuses this tool. `down_servers.py` calls them."""
+"""The findings for a server that refuses this tool, or that the tool cannot ask. `down_servers.py` calls them."""
 
 from __future__ import annotations
 
@@ -30,6 +30,11 @@ SCRIPT_COMMANDS: Final = {
 }  # by the command that has their KILL
 HAS_WRITTEN: Final = Condition("script-has-written", "If that is refused because the script has written")
 NEVER_ENDS: Final = Condition("script-never-ends", "If it never ends")
+LOCAL_REMEDIES: Final[dict[ErrorCause | None, str]] = {
+    ErrorCause.TLS_OPTIONS: "Correct this tool's TLS options, or the files that they name",
+    ErrorCause.TUNNEL: "Check that ssh can log in to the jump host of --via",
+    ErrorCause.OUT_OF_FILES: "Run this tool with a higher limit of open files",
+}
 
 
 def busy_script(node: NodeSample, _: Window) -> Finding:
@@ -165,6 +170,14 @@ def failed_handshake(node: NodeSample, _: Window) -> Finding:
     )
 
 
+def local_failure(node: NodeSample, _: Window) -> Finding:
+    """The attempt has failed before it reached the server, so it is no evidence of an outage."""
+    why = f"{node.problem.rstrip('.')}. The server was not asked; its state is unknown."
+    step = Step(LOCAL_REMEDIES[node.cause], Task("check-tool", node.address))
+    title = "This tool cannot open a connection"
+    return Finding(CRITICAL, LOGIN, Place.of(node), title, why, steps=[step], variant="this-tool")
+
+
 # `certificates.py` reports the certificates that have expired.
 REFUSALS: Final[dict[ErrorCause | None, Callable[[NodeSample, Window], Finding]]] = {
     ErrorCause.BUSY: busy_script,
@@ -175,4 +188,5 @@ REFUSALS: Final[dict[ErrorCause | None, Callable[[NodeSample, Window], Finding]]
     ErrorCause.UNKNOWN_CA: failed_handshake,
     ErrorCause.CERTIFICATE_REJECTED: failed_handshake,
     ErrorCause.TLS: failed_handshake,
+    **dict.fromkeys(LOCAL_REMEDIES, local_failure),
 }
