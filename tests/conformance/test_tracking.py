@@ -161,6 +161,10 @@ def test_a_flush_and_its_invalidation_reach_the_caller_in_the_same_order(compat:
             for words in requests:
                 client.send(*words)
             told.append([client.read().raw for _ in range(len(requests) + 1)])
+        for words in (("CLIENT", "REPLY", "SKIP"), ("FLUSHALL", "SYNC"), ("PING",)):
+            client.send(*words)
+        while told[-1] != b"+PONG\r\n":
+            told.append(client.read().raw)
         return told
 
     on_both(compat, scenario)

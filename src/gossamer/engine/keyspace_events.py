@@ -132,15 +132,17 @@ class KeyspaceEvents(KeyspaceListener):
         self.backends.replication.on_flushed_all()
 
     def before_flush_reply(self, argv: list[bytes]) -> None:
-        """Some releases reply to a synchronous flush later, so the caller gets its invalidation first."""
+        """Invalidate all caches. In some releases, the reply to a synchronous flush follows those messages."""
         tracking, client = self.tracking, self.loop_state.running
-        if not tracking.flush_due or not self.limits.compat.sync_flush_replies_last or client is None:
+        if not tracking.flush_due:
+            return
+        tracking.send_flush()
+        if not self.limits.compat.sync_flush_replies_last or client is None:
             return
         is_async: bool = (
             argv[1].upper() == b"ASYNC" if len(argv) > 1 else tracking.settings.lazyfree_lazy_user_flush
         )
         if not is_async and self.loop_state.depth == 0 and client.reply_mode == REPLY_ON:
-            tracking.send_flush()
             client.send_kept_pushes()
 
     def on_emptying(self, db_index: i64) -> None:
