@@ -285,3 +285,26 @@ def test_a_second_edit_takes_effect_whether_or_not_the_group_took_the_first(is_f
         edit = Proposal(third, 1, proposals.base_of_edit(key, second, third))
         merged = outcome(values, {key: second if is_first_taken else first}, {key: edit})[key]
         assert values.meaning(key, merged) == values.meaning(key, third), (first, second, third, merged)
+
+
+def test_two_files_that_keep_different_passwords_leave_the_user_one(tmp_path):
+    with GroupWithFiles(tmp_path, f"{CLOSED}\nuser app on >1 >2 {ALL}") as group:
+        for member, password in zip(group.followers(), "21", strict=True):
+            group.write(f"{CLOSED}\nuser app on >{password} {ALL}", members=[member])
+            group.restart(member)
+            assert group.logins("app 1", "app 2") == [f"app {password}"]
+
+
+@pytest.mark.parametrize("revocation", ["-set", "off", "resetkeys ~k", ""])
+def test_a_user_that_is_removed_and_put_back_does_not_regain_what_a_command_took(tmp_path, revocation):
+    users = f"{CLOSED}\nuser app on >1 {ALL}"
+    with GroupWithFiles(tmp_path, users) as group:
+        member = group.followers()[0]
+        group.call(f"ACL SETUSER app {revocation}".strip())
+        for text in (CLOSED, users):
+            group.write(text)
+            group.restart(member)
+        assert group.logins("app 1") == ([] if revocation else ["app 1"])
+        group.write(users.replace("app on >1", "app on >2"))
+        group.restart(member)
+        assert group.logins("app 1", "app 2") == ["app 2"]

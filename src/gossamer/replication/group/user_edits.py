@@ -142,16 +142,26 @@ def merge_user(
     unedited = parts_of(values, before)
     allowed = [each for each in new.passwords if not is_password_revoked(entries, key, each)]
     has_new_password = not set(allowed) <= {*unedited, *passwords_of(shared)}
+    # Only a password that the user has never had overrides a command, so an old line restores nothing.
+    has_unused_password = any(
+        each not in unedited
+        and each not in passwords_of(shared)
+        and not entries.get(revoked_key(key, BY_FILE + each))
+        for each in allowed
+    )
     is_state_revoked = is_revoked(entries, key, new.state)
     are_rights_revoked = is_revoked(entries, key, meaning) or is_revoked(entries, key, new.rights)
     if current is None:
-        is_new = old is None and allowed == new.passwords and not (is_state_revoked or are_rights_revoked)
-        return join_user(new._replace(passwords=allowed)) if has_new_password or is_new else b""
+        is_added = has_new_password or (old is None and allowed == new.passwords)
+        is_created = has_unused_password or (is_added and not (is_state_revoked or are_rights_revoked))
+        return join_user(new._replace(passwords=allowed)) if is_created else b""
 
     state, rights = current.state, current.rights
-    if new.state not in unedited and (has_new_password or not is_state_revoked):
+    if new.state not in unedited and (has_unused_password or not is_state_revoked):
         state = new.state
     passwords = allowed if has_new_password else remaining_passwords(old, new, current)
+    if current.passwords and not passwords:  # the edits of several files have each removed a password
+        passwords = allowed
     if meaning not in unedited:
         # A line that returns to rights which a command has replaced adds nothing.
         base = new.rights if are_rights_revoked else old.rights if old else current.rights
