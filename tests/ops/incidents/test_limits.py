@@ -327,6 +327,17 @@ def test_a_failure_of_the_tool_itself_is_no_outage(tmp_path, monkeypatch, option
         assert "login" not in findings(scene)
 
 
+@pytest.mark.parametrize("script", ["exit 1", "exec sleep 60"])
+def test_a_jump_host_that_says_nothing_is_no_outage(tmp_path, monkeypatch, script):
+    (tmp_path / "ssh").write_text(script)
+    monkeypatch.setenv("GOSSAMER_SSH", f"sh {tmp_path / 'ssh'}")
+    with Scene(REDIS) as scene:
+        document = json.loads(run_tool(["doctor", "--json", "--via", "ssh://127.0.0.1", *scene.arguments])[1])
+        [finding] = document["findings"]
+        assert finding["kind"] == "login" and "ssh" in finding["why"]
+        assert [step["action"]["task"] for step in document["plans"][0]["steps"]] == ["check-tool"]
+
+
 def test_tls_options_for_a_plain_port_leave_the_server_running(monkeypatch):
     monkeypatch.setattr("gossamer.ops.common.channel.TLS_TIMEOUT_S", 1.0)
     with Scene(REDIS) as scene:

@@ -11,7 +11,7 @@ from typing import Final
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import LoginRefused, Refused, Unreachable
-from gossamer.ops.common.errors import CERTIFICATE_FAILURES, DataError, NeedsOperator
+from gossamer.ops.common.errors import CERTIFICATE_FAILURES, DataError, ErrorCause, NeedsOperator
 from gossamer.ops.common.refusals import is_access_error
 
 GIVE_UP_S: Final = 20.0  # a new password or ACL may reach the servers and the tool at different moments
@@ -30,7 +30,7 @@ def needs_operator(error: BaseException | None) -> bool:
         return True
     if isinstance(error, Refused):
         return is_access_error(error.error.message)
-    if isinstance(error, Unreachable) and error.cause in CERTIFICATE_FAILURES:
+    if isinstance(error, Unreachable) and error.cause in {*CERTIFICATE_FAILURES, ErrorCause.TLS_OPTIONS}:
         return True
     return needs_operator(error.__cause__)
 

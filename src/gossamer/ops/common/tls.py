@@ -75,7 +75,12 @@ def new_context(tls: Tls) -> ssl.SSLContext:
     for file_path in (tls.ca_file, tls.ca_directory, tls.cert_file, tls.key_file):
         if file_path:
             os.stat(file_path)  # OpenSSL does not name a missing file, and ignores a missing directory
-    context = ssl.create_default_context(cafile=tls.ca_file or None, capath=tls.ca_directory or None)
+    try:
+        context = ssl.create_default_context(cafile=tls.ca_file or None, capath=tls.ca_directory or None)
+    except ssl.SSLError:
+        raise OSError(
+            f"{tls.ca_file or tls.ca_directory} has no valid CA certificate in PEM format"
+        ) from None
     if not tls.verifies:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -89,7 +94,13 @@ def new_context(tls: Tls) -> ssl.SSLContext:
     if tls.key_file and not tls.cert_file:
         raise OSError("a TLS key was given without its client certificate (--cert)")
     if tls.cert_file:
-        context.load_cert_chain(tls.cert_file, tls.key_file or None)
+        try:
+            context.load_cert_chain(tls.cert_file, tls.key_file or None)
+        except ssl.SSLError:
+            key = f"in {tls.key_file}" if tls.key_file else "(--key)"
+            raise OSError(
+                f"{tls.cert_file} has no valid certificate, or lacks its private key {key}"
+            ) from None
     if tls.ciphers:
         try:
             context.set_ciphers(tls.ciphers)

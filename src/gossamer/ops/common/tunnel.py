@@ -72,6 +72,8 @@ class Tunnel:
             return
         try:
             _, errors = self.process.communicate(timeout=LAST_WORDS_S)
+            if self.process.returncode > 0 and not errors.strip():
+                errors = b"ssh has exited with status %d" % self.process.returncode
         except subprocess.TimeoutExpired:
             self.process.terminate()
             _, errors = self.process.communicate()

@@ -43,7 +43,7 @@ def absence(node: NodeSample, window: Window, consequence: str) -> Explanation:
             Step("Add --tls", Task("check-tls", node.address), condition=REQUIRES_TLS),
             Step("Read why in the log of the server, or of any proxy", Task("read-log", node.address)),
         ]
-        return Explanation(why, steps)
+        return Explanation(f"{node.problem}.", steps)  # it may serve other clients
     if node.cause is ErrorCause.REFUSED:
         return closed_port(node, window, why)
     if node.cause not in TIMEOUTS:

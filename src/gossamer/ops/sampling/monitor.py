@@ -28,7 +28,7 @@ from gossamer.ops.common.client import (
     Word,
 )
 from gossamer.ops.common.discovery import SeveralPrimaries, System, discover
-from gossamer.ops.common.errors import TIMEOUTS
+from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.membership import NOT_IN_LOG, NotAMember, status_at
 from gossamer.ops.common.parallel import GrowingPool, in_parallel
 from gossamer.ops.common.targets import Access, Address, Target
@@ -272,6 +272,7 @@ class Monitor:
         finally:
             if has_lock:
                 self.request_lock.release()
+        answers |= self.answers_behind_silent_tunnels(answers)
         sample = Sample(began)
         for system in self.systems:
             members = {address: answers[address] for address in system.addresses() if address in answers}
@@ -287,6 +288,16 @@ class Monitor:
             readers = (link for link in self.links.values() if link.access.user in ("", "default"))
             self.surveys.update(sample, {str(link.address): link.connect for link in readers}, self.pool)
         return sample
+
+    def answers_behind_silent_tunnels(self, answers: dict[Address, Answer]) -> dict[Address, Answer]:
+        """Until some server answers through a jump host, a timeout is no evidence that a server behind it is dead."""
+        jump_hosts = {address: link.access.via for address, link in self.links.items() if address in answers}
+        working = {"", *(via for address, via in jump_hosts.items() if answers[address].fields)}
+        return {
+            address: Answer(problem=f"ssh tunnel: {answers[address].problem}", cause=ErrorCause.TUNNEL)
+            for address, via in jump_hosts.items()
+            if via not in working and answers[address].cause in TIMEOUTS and not answers[address].sign_of_life
+        }
 
     def count_denied_readings(self) -> None:
         for site in self.sites.values():

@@ -32,7 +32,7 @@ HAS_WRITTEN: Final = Condition("script-has-written", "If that is refused because
 NEVER_ENDS: Final = Condition("script-never-ends", "If it never ends")
 LOCAL_REMEDIES: Final[dict[ErrorCause | None, str]] = {
     ErrorCause.TLS_OPTIONS: "Correct this tool's TLS options, or the files that they name",
-    ErrorCause.TUNNEL: "Check that ssh can log in to the jump host of --via",
+    ErrorCause.TUNNEL: "Check that ssh can log in to the jump host of --via, and reach the server from there",
     ErrorCause.OUT_OF_FILES: "Run this tool with a higher limit of open files",
 }
 
@@ -171,8 +171,8 @@ def failed_handshake(node: NodeSample, _: Window) -> Finding:
 
 
 def local_failure(node: NodeSample, _: Window) -> Finding:
-    """The attempt has failed before it reached the server, so it is no evidence of an outage."""
-    why = f"{node.problem.rstrip('.')}. The server was not asked; its state is unknown."
+    """Nothing shows that the attempt has reached the server, so it is no evidence of an outage."""
+    why = f"{node.problem.rstrip('.')}. The server's state is unknown."
     step = Step(LOCAL_REMEDIES[node.cause], Task("check-tool", node.address))
     title = "This tool cannot open a connection"
     return Finding(CRITICAL, LOGIN, Place.of(node), title, why, steps=[step], variant="this-tool")
