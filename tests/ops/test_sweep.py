@@ -86,6 +86,12 @@ def test_the_nodes_of_a_drained_shard_are_no_sign_of_lost_keys():
 
 
 @pytest.mark.slow
+def test_a_failover_reports_a_restart_that_has_ended_its_pause():
+    result = check("failover-sentinel", "restart:s0@sw0 SENTINEL FAILOVER#1")
+    assert "has restarted during the failover" in result.transcript
+
+
+@pytest.mark.slow
 def test_a_replica_that_a_failover_has_left_behind_is_not_promoted_too():
     commands = check("doctor-dead-primary", "crash:s2@s2 REPLICAOF#1").commands
     assert sum(each.startswith("failover ") for each in commands) == 1

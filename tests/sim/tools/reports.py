@@ -82,6 +82,9 @@ TWO_PRIMARIES = Wording(
 DIVERGED_PRIMARY = Wording(
     r"has writes that [\d.]+:(?P<loser>\d+) lacks\. To keep them", ANY, (CRASH, TAKEOVER)
 )
+RESTARTED_IN_PAUSE = Wording(
+    r"[\d.]+:(?P<loser>\d+) has restarted during the failover", ANY, (CRASH, RESTART)
+)
 # These cover no key: the tool has to repair the loss, or to prevent it.
 LOST_WRITES = Wording(
     r"may (be|have been) lost[,.]|may have (dropped|accepted) writes",
@@ -97,7 +100,7 @@ OF_MOVES = [
     ELECTION,
     UNCONFIRMED_BATCH,
 ]
-WORDINGS = [*OF_MOVES, HIDDEN_KEYS, TWO_PRIMARIES, DIVERGED_PRIMARY, LOST_WRITES]
+WORDINGS = [*OF_MOVES, HIDDEN_KEYS, TWO_PRIMARIES, DIVERGED_PRIMARY, RESTARTED_IN_PAUSE, LOST_WRITES]
 
 
 class Report:

@@ -18,7 +18,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, address_in, pairs, text_of
 from gossamer.ops.common.discovery import as_list, read_sentinel
 from gossamer.ops.common.errors import NO_HINT
-from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.inquiries import ServerInfo, info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
@@ -44,6 +44,10 @@ def primary_by(sentinel: Connection, name: str) -> Address:
     if not isinstance(reply, list):
         raise Stop(f"[ERR] {sentinel.address} does not monitor {name}.")
     return Address(text_of(reply[0]), int(text_of(reply[1])))
+
+
+def run_id_of(server: ServerInfo) -> str | None:
+    return info_of(server, "server").run_id
 
 
 def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
@@ -199,6 +203,7 @@ class SentinelPromotion:
                 return [status_of(replica, "replication").offset for replica in replicas]
 
             limit_s = min(CATCH_UP_S, self.wait_s)
+            paused_run = run_id_of(primary)
             try:
                 for pause_s in (limit_s, self.pause_s):  # a run that is killed early leaves the short pause
                     deadline_s = runtime.monotonic() + pause_s - DEMOTION_S
@@ -212,6 +217,11 @@ class SentinelPromotion:
                 self.request(old, deadline_s)
             finally:
                 new = self.release(old, deadline_s + DEMOTION_S)
+            if new != old and self.on(old, run_id_of) != paused_run:
+                raise Stop(
+                    f"[ERR] {new} is the primary, but {old} has restarted during the failover, which ended its "
+                    "pause: any writes that it then accepted may be lost."
+                )
             return new
 
     def linked_replicas(self, opened: OpenSystem, primary: InspectedServer) -> list[InspectedServer]:

@@ -14,7 +14,7 @@ from sim.tools.faults import Fault, is_request
 from sim.tools.histories import Case
 from sim.tools.model import REPLICATED, SAVED
 from sim.tools.mutants import Mutant
-from sim.tools.reports import DIVERGED_PRIMARY, TWO_PRIMARIES
+from sim.tools.reports import DIVERGED_PRIMARY, RESTARTED_IN_PAUSE, TWO_PRIMARIES
 from sim.tools.scenario import ROUNDS_OF_ADVICE, Scenario
 from sim.tools.systems import QUORUM, SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import CONFIG_FILE, HOST, NO_REPLY
@@ -257,6 +257,7 @@ class GroupFailover(PlannedFailover):
 class SentinelFailover(Failover):
     name = "failover-sentinel"
     victims = ("s0", "s1", "s2", "sw0", "sw1")
+    admits = (RESTARTED_IN_PAUSE,)  # no server keeps a pause across a restart
 
     def build(self):
         self.successor = self.watch(Sentinels(self.world, 2), KEYS).servers[2]
