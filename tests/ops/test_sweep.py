@@ -105,6 +105,7 @@ def test_a_replica_that_a_failover_has_left_behind_is_not_promoted_too():
         ("reshard-keys", "isolate:b0@a0 CLUSTER SETSLOT NODE#1"),
         ("reshard-no-replicas", "restart:b0@a0 MIGRATE#1"),
         ("rebalance-drain", "crash:c0@c0 logs Slot handover claimed confirmed#1"),
+        ("join-in", "kill:b0@b0 logs Slot migration state transition receiving snapshot#1"),
         ("fix-open", "isolate:b0@a0 MIGRATE#1"),
         ("fix-open", "failover:a0@c0 CLUSTER SETSLOT NODE#1"),
         ("failover", "restart:s2@s0 CONFIG REWRITE#1"),

@@ -13,7 +13,7 @@ from gossamer.ops.cluster.known_owners import require_ready, send_when_accepted
 from gossamer.ops.cluster.plan import MigrationOptions, slot_groups
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
 from gossamer.ops.common.client import Word, pairs, text_of
-from gossamer.ops.common.discovery import as_list
+from gossamer.ops.common.discovery import as_list, covered_slots
 from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.waiting import attempts
@@ -133,6 +133,16 @@ def login_refusal(source: Member) -> str:
 
 def jobs_of(member: Member) -> list[dict[str, object]]:
     return [dict(pairs(job)) for job in as_list(member.cluster("GETSLOTMIGRATIONS"))]
+
+
+def slots_being_imported(member: Member) -> set[int]:
+    """The slots of a node's unfinished atomic imports. The server itself keeps or drops its copies of their keys."""
+    slots: set[int] = set()
+    for job in jobs_of(member) if has_migrateslots(member) else ():
+        if job["operation"] == b"IMPORT" and text_of(job["state"]) not in ENDED:
+            bounds = [[*map(int, each.split("-"))] for each in text_of(job["slot_ranges"]).split()]
+            slots |= covered_slots([(each[0], each[-1]) for each in bounds])
+    return slots
 
 
 def activity(member: Member) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 
+from gossamer.ops.cluster.atomic_mover import slots_being_imported
 from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
 from gossamer.ops.cluster.create import replicate
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
@@ -201,7 +202,8 @@ class Fixer:
         strays: set[int] = set()
         for member in self.view.primaries():
             if member.may_have_strays():
-                strays.update(self.count(member, sorted(set(owners) - member.slots())))
+                foreign = set(owners) - member.slots() - slots_being_imported(member)
+                strays.update(self.count(member, sorted(foreign)))
         strays.difference_update(self.kept_open)
         if self.session.options.dry_run:
             strays.difference_update(self.view.open_slots())
