@@ -204,6 +204,7 @@ class SentinelPromotion:
 
             limit_s = min(CATCH_UP_S, self.wait_s)
             paused_run = run_id_of(primary)
+            later_runs: list[str | None] = []
             try:
                 for pause_s in (limit_s, self.pause_s):  # a run that is killed early leaves the short pause
                     deadline_s = runtime.monotonic() + pause_s - DEMOTION_S
@@ -216,8 +217,8 @@ class SentinelPromotion:
                     raise Stop(f"[ERR] A replica has just left {primary}: run the same command again.")
                 self.request(old, deadline_s)
             finally:
-                new = self.release(old, deadline_s + DEMOTION_S)
-            if new != old and self.on(old, run_id_of) != paused_run:
+                new = self.release(old, deadline_s + DEMOTION_S, later_runs.append)
+            if new != old and later_runs[0] != paused_run:
                 raise Stop(
                     f"[ERR] {new} is the primary, but {old} has restarted during the failover, which ended its "
                     "pause: any writes that it then accepted may be lost."
@@ -274,8 +275,16 @@ class SentinelPromotion:
             f"stay paused for up to {self.pause_s:.0f} s, or they could be lost. Run the same command again."
         )
 
-    def release(self, old: Address, paused_until_s: float = math.inf) -> Address:
-        """End the pause of a server that is or was the primary. Returns the primary."""
+    def release(
+        self,
+        old: Address,
+        paused_until_s: float = math.inf,
+        on_run_id: Callable[[str | None], None] = lambda _: None,
+    ) -> Address:
+        """End the pause of a server that is or was the primary. Returns the primary.
+
+        `on_run_id` gets that server's run ID once the failover is decided, and again after each lost connection.
+        """
 
         def demote_and_unpause(server: Connection) -> Address:
             # A Sentinel that changes the server's role closes this connection, so no outdated order arrives.
@@ -288,6 +297,7 @@ class SentinelPromotion:
                     "Run the same command again.",
                     hint=NO_HINT,
                 ) from None
+            on_run_id(run_id_of(server))
             is_replaced = new != old and not status_of(server, "replication").is_replica
             if is_replaced:
                 server.call("REPLICAOF", new.host, new.port)  # or it would accept the paused writes
