@@ -225,6 +225,23 @@ def test_failover_hands_the_role_over(nodes: Nodes, kind: str) -> None:
     assert replica.info("stats")["sync_full"] == "0"
 
 
+def test_failover_never_chooses_a_tool_that_reads_the_stream(nodes: Nodes) -> None:
+    primary = nodes.start("gossamer", "--repl-ping-replica-period", "3600")
+    with primary.client() as tool:
+        tool.send("PSYNC", "?", "-1")
+        wait_until(lambda: "state=online" in primary.info().get("slave0", ""), 60, "the tool's snapshot")
+        tool.send("REPLCONF", "ACK", primary.info()["master_repl_offset"])
+        assert primary.call("FAILOVER").raw == b"-ERR FAILOVER requires connected replicas.\r\n"
+        replica = nodes.start("gossamer")
+        replica.follow(primary)
+        wait_until(lambda: "state=online" in primary.info()["slave1"], 60, "the replica's first word")
+        tool.send("REPLCONF", "ACK", primary.info()["master_repl_offset"])
+        assert primary.value("FAILOVER") == b"OK"
+        primary.wait_for_info(master_port=str(replica.port), master_link_status="up")
+    write_some(replica, "a")
+    agree(primary, replica)
+
+
 def test_takes_the_role_over_from_a_real_server(nodes: Nodes) -> None:
     primary = nodes.start("redis-server")
     replica = nodes.start("gossamer")

@@ -63,7 +63,7 @@ class Failover:
             raise CommandError(b"ERR FAILOVER already in progress.")
         if engine.is_replica:
             raise CommandError(b"ERR FAILOVER is not valid when server is a replica.")
-        if not replicas.attached():
+        if not self.candidates():
             raise CommandError(b"ERR FAILOVER requires connected replicas.")
         if forced and (not timeout_ms or not host):
             raise CommandError(
@@ -91,8 +91,12 @@ class Failover:
     def label(self) -> str:
         return f"{self.host.decode('utf-8', 'replace')}:{self.port}"
 
+    def candidates(self) -> list[Replica]:
+        """The replicas that this server could follow. A tool that reads the stream, such as a backup, has no port."""
+        return [replica for replica in self.replicas.attached() if replica.port != 0]
+
     def find(self, host: bytes, port: i64) -> Replica | None:
-        for replica in self.replicas.attached():
+        for replica in self.candidates():
             if replica.port == port and replica.host() == host:
                 return replica
         return None
@@ -133,7 +137,7 @@ class Failover:
                 self.abort("Replica never caught up before timeout")
             return
         offset: i64 = replicas.offset()
-        for replica in replicas.attached():
+        for replica in self.candidates():
             if not replica.is_online() or not replicas.quorum.may_take_over(replica, offset):
                 continue
             if replicas.quorum.has_group() and not replica.quorum_log:

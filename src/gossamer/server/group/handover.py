@@ -179,7 +179,7 @@ class Handover:
             )
             and not self.quorum.engine.is_replica
             and self.failover.may_begin()
-            and len(self.quorum.replicas.attached()) > 0
+            and len(self.failover.candidates()) > 0
         )
 
     def begin(self, reason: bytes, timeout_ms: i64) -> None:
