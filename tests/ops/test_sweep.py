@@ -127,3 +127,21 @@ def test_a_fault_that_once_broke_a_rule_breaks_none(name, fault):
 @pytest.mark.slow
 def test_a_primary_that_restarts_while_its_replica_is_cut_off_may_serve_its_snapshot():
     check("add-replica", "isolate:a1@n0 CLUSTER MEET#1", "crash:a0@iteration#5", seed=129)
+
+
+@pytest.mark.slow
+def test_a_new_primary_that_restarts_and_is_cut_off_still_yields_to_its_replica():
+    faults = "crash:a1@a1 logs Replica asks for synchronization#1", "isolate:a1@iteration#2"
+    check("doctor-no-cluster-majority", *faults, seed=576)
+
+
+@pytest.mark.slow
+def test_a_move_stops_waiting_for_replicas_once_its_target_has_restarted():
+    faults = "lag:c0@c0 CLUSTER SETSLOT NODE#1", "crash:c0@iteration#527"
+    assert "has restarted meanwhile" in check("rebalance-drain-keys", *faults, seed=4412).transcript
+
+
+@pytest.mark.slow
+def test_a_move_blames_a_loss_on_the_restart_of_the_successor_that_had_received_the_keys():
+    faults = "kill:c0@a0 CLUSTER SETSLOT MIGRATING#1", "kill:c1@request#6"
+    assert "has restarted during the move" in check("rebalance-drain-keys", *faults, seed=1412).transcript

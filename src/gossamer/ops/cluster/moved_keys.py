@@ -279,7 +279,7 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
             )
         if not results:
             continue
-        event = "restarted" if is_first else "replaced the target"
+        event = "restarted" if is_first or is_old else "replaced the target"
         text = f"{target} has {event} during the move, and slots {' Slots '.join(results)}"
         has_evidence = is_old or not (is_first or baseline.has_asked_for_handover(target))
         if is_old and has_reverted:

@@ -170,6 +170,8 @@ class Mover:
                 return True
             if is_replaced:
                 raise Stop(f"\n[ERR] {target} has failed over meanwhile{RESUME}")
+            if not any(has_reached(each, history, 0) for each in replicas):
+                raise Stop(f"\n[ERR] {target} has restarted meanwhile{RESUME}")
             return False
 
         if replicas and not wait_for(

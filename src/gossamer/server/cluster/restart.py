@@ -57,12 +57,16 @@ class Restart:
             self.safe_start.expect(frozenset([endpoint_of(node) for node in holders]))
 
     def shard_peers(self) -> list[Node]:
-        """This primary's replicas. Just after a planned failover, the former roles may still be listed."""
+        """This primary's replicas. Just after a failover, the former roles may still be listed.
+
+        A node that was expected at the start stays a peer while it is silent: this node may be the one that is cut off.
+        """
         myself = self.core.state.myself
         peers = list(myself.replicas)
         for node in self.core.state.order:
             if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
-                if node.primary is not myself and not is_suspect(node):
+                is_absent: bool = is_suspect(node) and endpoint_of(node) not in self.safe_start.expected
+                if node.primary is not myself and not is_absent:
                     peers.append(node)
         return peers
 

@@ -213,8 +213,8 @@ class Import(Copying):
     def play(self, way=0):
         endanger = self.injector.endanger
 
-        def endanger_copied(server, level):
-            endanger(server, level)
+        def endanger_copied(server, level, until_s=None):
+            endanger(server, level, until_s)
             if server in self.source.servers:
                 self.copied.allow_loss(level)
 

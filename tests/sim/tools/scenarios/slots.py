@@ -377,7 +377,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-successor-yields-to-the-failed-primary",
-        edit(Restart, "shard_peers", " and not is_suspect(node)", "")
+        edit(Restart, "shard_peers", " and not is_absent", "")
         + edit(SafeStart, "advance", "self.handle(WRITTEN)", "pass")
         + returning(SystemClusterBackend, "confirm_data", True)
         # The run after a report would delay the primary's return.

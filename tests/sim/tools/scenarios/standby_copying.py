@@ -106,8 +106,10 @@ class CopyingClusters(Copying):
 
     def fault_move_slot(self, server):
         """One with changing keys goes from the server's shard to the next, key by key."""
-        self.injector.last_for(1)
         site = self.site_of(server)
+        self.bring_back()  # after an earlier fault, a slot can move only once both nodes serve again
+        site.wait_until_ok()
+        self.injector.last_for(1)
         index = next(index for index, shard in enumerate(site.shards) if server in shard)
         old, new = site.shards[index][0], site.shards[index - 1][0]
         slot = next(slot for slot in SLOTS if old.value("CLUSTER", "COUNTKEYSINSLOT", slot))
