@@ -4,6 +4,7 @@ import contextlib
 import socket
 import ssl
 import sys
+import weakref
 
 import pytest
 import redis
@@ -14,7 +15,7 @@ from sim.cluster.run import Run as ClusterRun
 from sim.quorum.campaign import run_simulation
 from sim.replication.seeds import run_of
 from sim.sentinel.run import Run as SentinelRun
-from support.cycles import leaked_cycles, without_imports
+from support.cycles import RUNS_PER_FULL_COLLECTION, leaked_cycles, reporting_cycles, without_imports
 from support.in_process.kit import call, connection_to, wait_s
 from support.network.certificates import make_certificates
 from support.servers import ServerProcess, free_port, wait_until
@@ -256,3 +257,16 @@ def test_a_failure_names_the_cycle():
             output.sink = output.raw
         del output
     assert len(names) == 1 and names[0].startswith("3 x gossamer.rdb.output.Output -> ")
+
+
+@pytest.mark.slow
+def test_a_campaign_frees_its_finished_runs():
+    with reporting_cycles([], "a run with scripts and functions"):
+        run = run_of(3)
+    assert len(run.simulator.engines) >= 2
+    simulator = weakref.ref(run.simulator)
+    del run
+    for _ in range(RUNS_PER_FULL_COLLECTION):
+        with reporting_cycles([], "a later run"):
+            pass
+    assert simulator() is None

@@ -89,7 +89,7 @@ def build(program: str) -> Path:
 def main() -> None:
     program, *arguments = sys.argv[1:]
     directory = build(program)
-    os.environ["PYTHONPATH"] = str(directory)
+    os.environ["PYTHONPATH"] = os.pathsep.join(map(str, [directory, *SOURCES]))  # the copy has no `support`
     os.execv(sys.executable, [sys.executable, "-m", program, *arguments])
 
 

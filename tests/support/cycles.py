@@ -5,6 +5,7 @@ or not. Only interpreted code shows a cycle through a frame or a class marked `a
 """
 
 import gc
+import itertools
 import os
 import signal
 from collections import Counter, deque
@@ -19,6 +20,9 @@ REPORT_END = "end of the leaked cycles"
 WHOLE_SERVERS = ("gossamer.engine.engine.Engine",)
 OUTSIDE_SERVERS = ("sim.", "support.", "gossamer.testing.", "redis.")
 IMPORT_CYCLES_MAX = 200  # of one kind, in the classes and functions that importing a library leaves behind
+RUNS_PER_FULL_COLLECTION = 10
+
+_finished_runs = itertools.count(1)
 
 
 @contextmanager
@@ -43,6 +47,9 @@ def reporting_cycles(problems: list[str], label: str) -> Iterator[None]:
     with leaked_cycles() as names:
         yield
     problems += [f"{label}: {REPORT_LINE}{name}" for name in names]
+    # A run that its caller still holds moves to the oldest generation, and the collector is rarely on in a campaign.
+    if next(_finished_runs) % RUNS_PER_FULL_COLLECTION == 0:
+        gc.collect()
 
 
 def without_imports(names: list[str]) -> list[str]:

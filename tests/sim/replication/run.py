@@ -59,6 +59,7 @@ class Run:
         self.simulator.after_step = self.check
         self.simulator.run_until(LOAD_MS)
         self.heal()
+        self.simulator.release_lua_runtimes()
 
     # -- the simulator ------------------------------------------------------------------------------------
 

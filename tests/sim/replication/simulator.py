@@ -54,6 +54,7 @@ class Simulator(Timeline):
         self.random = random.Random(seed)
         self.clock = ManualClock()
         self.nodes: list[Node] = []
+        self.engines: list[Engine] = []  # of every start of a node
         self.story: list[str] = []
         self.counts: dict[str, int] = {}
         self.after_step: Callable[[], None] = lambda: None
@@ -71,6 +72,12 @@ class Simulator(Timeline):
         while self.queue and self.queue[0][0] <= when_ms:
             self.step()
         self.advance(when_ms)
+
+    def release_lua_runtimes(self) -> None:
+        """Let the run be freed: the garbage collector cannot trace through a Lua runtime."""
+        for engine in self.engines:
+            engine.scripts.flush()
+            engine.functions.clear()
 
     def advance(self, when: int) -> None:
         if when > self.now:
@@ -404,6 +411,7 @@ class Node:
         self.hooks = Hooks(self)
         self.log = TraceLog(self)
         self.engine = assemble_engine(simulator.clock, self.new_config(), Random64(1), self.hooks, self.log)
+        simulator.engines.append(self.engine)
         self.persistence = Persistence(
             self.engine,
             self.engine.config,
