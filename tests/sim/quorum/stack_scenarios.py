@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from gossamer.persistence.jobs import POSTPONEMENTS_MAX
 from gossamer.replication.quorum.messages import no_position
 from sim.quorum.network import between
 from sim.quorum.stack_run import Shard
@@ -167,6 +168,7 @@ def a_source_loses_its_log_before_the_fork(s: Scenario) -> None:
     b.stop(False)
     c.call("BGREWRITEAOF")
     server(c).persistence.processes.ends_at = s.now + 2000
+    server(c).persistence.rewrites.postponements = POSTPONEMENTS_MAX  # so it no longer makes way for a member
     b.primary = None
     b.start()
     c.follow(b)
