@@ -185,11 +185,13 @@ def suspects_entries(core: Core) -> bytes:
 def put_node(core: Core, out: BytesWriter, node: Node) -> None:
     """Write a node's gossip entry."""
     state = core.state
+    # Loading nodes.conf sets the PONG time to that of the start. Gossiped, it would delay the others' suspicion.
+    pong_ms: i64 = node.pong_received_ms if node.data_received_ms else 0
     put_entry(
         out,
         node.node_id,
         state.unix_ms(node.ping_sent_ms) // 1000,
-        state.unix_ms(node.pong_received_ms) // 1000,
+        state.unix_ms(pong_ms) // 1000,
         node.ip,
         node.port,
         node.bus_port,
