@@ -20,7 +20,7 @@ def hand_over(simulator: Simulator, source: Process, target: Process, slots: lis
     if not (simulator.is_open(source, target) and simulator.is_open(target, source)) or target.upstream:
         return []
     for process in (source, target):
-        if process.state.importing or process.state.migrating:
+        if process.state.importing or process.state.migrating or process.is_guarded():
             return []
     for slot in slots:
         if (
@@ -32,6 +32,7 @@ def hand_over(simulator: Simulator, source: Process, target: Process, slots: lis
     for slot in slots:
         drop_keys(target, slot)
         copy_keys(source, target, slot)
+    target.was_empty_target |= target.state.myself.slot_count == 0
     name = simulator.new_id()
     simulator.record(source, f"hands slots {slots[:5]} over to n{target.index}")
     offer = handover.begin(source.machine.core, name, slots, to, True)

@@ -38,7 +38,10 @@ class Moves:
         if action == b"migrating" and process.state.owners[slot] is not process.state.myself:
             return False
         process.machine.core.now_ms = self.simulator.now
+        former_epoch = process.state.myself.config_epoch
         process.guard(set_slot, process.machine.core, slot, action, node)
+        if process.state.myself.config_epoch != former_epoch:
+            self.simulator.observer.on_epoch_without_vote(process)
         if process.alive:
             process.guard(process.machine.settle, self.simulator.now)
         return process.alive
@@ -89,7 +92,10 @@ class Moves:
 
     def fix(self) -> None:
         """As `redis-cli --cluster fix`: all keys of an open slot to one node, and the slot too."""
-        primaries = [p for p in self.simulator.processes if p.alive and p.state.myself.primary is None]
+        primaries = [p for p in self.simulator.processes if p.state.myself.primary is None]
+        if not all(p.alive for p in primaries):  # the tool refuses while a primary is unreachable
+            self.simulator.after(FIX_MS, self.fix)
+            return
         for slot in sorted(self.moved):
             owners = [p for p in primaries if p.state.owners[slot] is p.state.myself]
             holders = [p for p in primaries if holds(p, slot)]

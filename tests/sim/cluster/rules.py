@@ -4,7 +4,7 @@ votes        a node votes once in an epoch, also over its crashes
 winners      an epoch has one winner
 epochs       the current epoch of a node never falls, also over its crashes, unless its disk failed; a config epoch is
              not above it
-owners       two nodes never claim a slot with one config epoch
+owners       two nodes never claim a slot with one config epoch, unless SETSLOT NODE took it without a vote
 minority     a primary that has not reached most of the others for long takes no writes
 split brain  two nodes do not take writes to the same slots for long
 writes       what a replica acknowledged, and then was confirmed to the client, is there in the end
@@ -35,6 +35,7 @@ class Rules(Observer):
         self.claims: dict[tuple[int, bytes], bytes] = {}  # (config epoch, sender) -> slots
         self.claimers: dict[int, set[bytes]] = {}
         self.by_hand = False  # epochs without votes
+        self.setslot_epochs: set[int] = set()
         self.split_brain_spans: dict[
             tuple[int, int], tuple[int, int]
         ] = {}  # processes -> since when, and until when
@@ -65,6 +66,9 @@ class Rules(Observer):
             if self.winners.setdefault(epoch, process.index) != process.index:
                 self.violate("winners", f"n{process.index} and n{self.winners[epoch]} win epoch {epoch}")
 
+    def on_epoch_without_vote(self, process: Process) -> None:
+        self.setslot_epochs.add(process.state.myself.config_epoch)
+
     def on_message(self, process: Process, message: Message) -> None:
         info_fields = (
             process.simulator.now,
@@ -88,7 +92,7 @@ class Rules(Observer):
         self.claims[message.config_epoch, message.sender] = message.slots
         claimers = self.claimers.setdefault(message.config_epoch, set())
         claimers.add(message.sender)
-        if len(claimers) > 1 and not self.by_hand:
+        if len(claimers) > 1 and not self.by_hand and message.config_epoch not in self.setslot_epochs:
             mine = int.from_bytes(message.slots, "little")
             for other in claimers:
                 if other != message.sender:
@@ -122,6 +126,7 @@ class Rules(Observer):
         alive = [process for process in simulator.processes if process.alive and not process.forgotten]
         ids = {process.state.myself.node_id for process in alive}
         first = alive[0].state
+        may_be_empty = {process.state.myself.node_id for process in alive if process.was_empty_target}
         for process in alive:
             state = process.state
             if not state.is_ok:
@@ -131,7 +136,10 @@ class Rules(Observer):
             for node in state.order:
                 if node.flags & 0b11111100 & ~16:  # fail?, fail, handshake, noaddr, meet
                     return f"n{process.index} has node {node.node_id[:6].decode()} with flags {node.flags}"
-                if node.is_replica() and (node.primary is None or not node.primary.slot_count):
+                primary = node.primary
+                if node.is_replica() and not (
+                    primary and (primary.slot_count or primary.node_id in may_be_empty)
+                ):
                     return f"n{process.index} sees a replica without a primary that serves"
             for slot in range(0, SLOT_COUNT, 64):
                 owner, other = state.owners[slot], first.owners[slot]

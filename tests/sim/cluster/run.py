@@ -52,8 +52,9 @@ class Client:
             self.rules.on_write(simulator, process, self.alone_since(process))
             self.rules.accepted.append((simulator.now, process.index, (slot, self.number)))
             version = process.write(slot, self.number)
+            write, replicas = (slot, self.number), process.replica_count()
             simulator.after(
-                CONFIRM_MS, self.confirm, process, version, (slot, self.number), simulator.now + WAIT_MS
+                CONFIRM_MS, self.confirm, process, version, write, replicas, simulator.now + WAIT_MS
             )
 
     def record_alone(self) -> None:
@@ -94,17 +95,19 @@ class Client:
         since = times[needed] if len(times) > needed else START_MS
         return 0 if since == simulator.now else since
 
-    def confirm(self, process: Process, version: Version, write: tuple[int, int], until_ms: int) -> None:
-        """WAIT for as many replicas as a shard has."""
+    def confirm(
+        self, process: Process, version: Version, write: tuple[int, int], replicas: int, until_ms: int
+    ) -> None:
+        """WAIT for as many replicas as the shard has, or had at the write: a demoted primary lists none."""
         simulator = self.simulator
         copies = 0
         for other in simulator.processes:
             if other.version.offset >= version.offset and other is not process and not other.forgotten:
                 copies += contains(other.version, version)
-        if copies >= process.replica_count():
+        if copies >= max(replicas, process.replica_count()):
             self.rules.confirmed.append(write)
         elif simulator.now < until_ms:
-            simulator.after(CONFIRM_MS, self.confirm, process, version, write, until_ms)
+            simulator.after(CONFIRM_MS, self.confirm, process, version, write, replicas, until_ms)
 
 
 class Run:

@@ -48,6 +48,8 @@ class Observer:
 
     def on_promotion(self, process: Process) -> None: ...
 
+    def on_epoch_without_vote(self, process: Process) -> None: ...
+
 
 class Wire:
     """A link between two processes, as the network has it. `ends` are (process, its incarnation, its Link)."""
@@ -93,6 +95,8 @@ class Process:
         self.upstream: bytes = b""  # the IP address of its primary
         self.last_received_ms = 0
         self.has_data = False  # of the primary that it follows
+        self.has_foreign_data = False  # of its former shard: it does not offer that history to its primary
+        self.was_empty_target = False  # of a handover: if that was aborted, its shard has no slots
         self.loses_data = False  # with the next start
         self.guarded_until_ms = 0  # it may have less than its replicas
         self.asked_ms = 0  # when a replica with more last wanted to follow it
@@ -260,7 +264,9 @@ class Process:
                 and simulator.is_open(primary, self)
                 and simulator.now >= self.first_sync_ms
             ):
-                if primary.guarded_until_ms > simulator.now and not contains(primary.version, self.version):
+                if primary.is_guarded() and self.has_foreign_data:
+                    pass  # it stands for no replica that may have more
+                elif primary.is_guarded() and not contains(primary.version, self.version):
                     primary.asked_ms = simulator.now
                     primary.asked[self.ip] = self.version.offset
                 elif not primary.upstream or primary.has_data:
@@ -278,7 +284,11 @@ class Process:
         if ip == self.upstream:
             self.version = self.synced = version
             self.last_received_ms = self.simulator.now
-            self.has_data = True
+            self.has_data, self.has_foreign_data = True, False
+
+    def is_guarded(self) -> bool:
+        """Whether a replica may still turn out to have more data. A server then refuses to move slots."""
+        return self.guarded_until_ms > self.simulator.now
 
     def replica_count(self) -> int:
         """How many copies of its data make it safe: all replicas of its shard, those that are out of reach included."""
@@ -399,6 +409,9 @@ class SimulatedBackend(ClusterBackend):
             and self.process.guarded_until_ms > 0
             and self.simulator.now - asked_ms < ASKS_WITHIN_MS
         )
+
+    def forget_history(self) -> None:
+        self.process.has_foreign_data = True
 
     def offset_asked_by(self, replica: Node) -> int:
         return self.process.asked.get(replica.ip, 0)
