@@ -140,6 +140,7 @@ class Core:
         self.pace: FailoverStagger = FailoverStagger()
         self.is_silent: bool = False  # sends no heartbeats, so that a replica with more data takes over
         self.takeover: TakeoverRequest = TakeoverRequest()
+        self.has_mirrored_handovers: bool = False  # of its current primary, since the start
         self.suspects: i64 = 0  # nodes with PFAIL, as of the last tick
         self.new_suspects: list[Node] = []  # since the last tick
         self.suspect_entries: bytes = b""  # cached gossip entries of the PFAIL nodes; empty: to be rebuilt
@@ -197,6 +198,7 @@ class Core:
     def forget_shard(self) -> None:
         """Forget the state of the former shard, after this node's primary has changed."""
         self.has_lost_leader = False
+        self.has_mirrored_handovers = False
         self.shard_peers = set()
         self.new_owners = set()
         self.reopened = set()

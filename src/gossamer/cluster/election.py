@@ -29,6 +29,9 @@ SLOWEST_PEER_MS: Final = 1200  # Redis 7 and Valkey 8 wait up to a second, and a
 RELOG_MS: Final = 10_000
 REQUESTED_NODES_PER_MS: Final = 40  # saving an epoch and sending the request take longer in a larger cluster
 
+UNCHECKED_HANDOVERS: Final = (
+    b"My record of a slot handover may be outdated. CLUSTER FAILOVER FORCE overrides that."
+)
 TOO_OLD: Final = (
     b"Disconnected from master for longer than allowed. "
     b"Please check the 'cluster-replica-validity-factor' configuration option."
@@ -69,6 +72,17 @@ def may_request_votes(core: Core) -> bool:
 def is_outside_group(core: Core) -> bool:
     """Whether this replica lacks the log of its primary's quorum group: the members would not follow it."""
     return core.state.my_primary().is_in_group and not core.group.exists()
+
+
+def has_unchecked_handovers(core: Core) -> bool:
+    """Whether this replica has handover records from before it followed its primary, and has not compared them yet.
+
+    Their handovers may have ended long ago. After an election, it could win slots back whose keys it no longer has.
+    """
+    if not core.state.handovers or core.has_mirrored_handovers or core.group.exists():
+        return False
+    primary = core.state.my_primary()
+    return primary.supports_handover or primary.data_received_ms == 0  # Redis and Valkey send no records
 
 
 def has_recent_data(core: Core) -> bool:
@@ -160,6 +174,9 @@ def advance(core: Core) -> None:
         return
     if not has_recent_data(core) and not core.manual.can_start:
         explain(core, TOO_OLD)
+        return
+    if has_unchecked_handovers(core) and not core.manual.can_start:
+        explain(core, UNCHECKED_HANDOVERS)
         return
     election = core.election
     if core.now_ms - election.start_ms > attempt_ms(core) * 2 or election.start_ms == 0:

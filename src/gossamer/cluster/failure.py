@@ -53,6 +53,19 @@ def watch(core: Core, node: Node) -> None:
         update_failure_flags(core, node)
 
 
+def backdate_pings(core: Core) -> None:
+    """After a time without heartbeats, count each PING as sent when it was due.
+
+    Otherwise a primary that was cut off meanwhile would suspect no node, and accept writes for another node-timeout.
+    """
+    interval_ms: i64 = core.state.settings.node_timeout_ms // 2
+    for node in core.state.order:
+        due_ms: i64 = max(node.data_received_ms, node.pong_received_ms) + interval_ms
+        if node.data_received_ms and node.ping_sent_ms == 0 and due_ms < core.now_ms:
+            node.ping_sent_ms = due_ms
+            watch(core, node)
+
+
 def report_ms(core: Core) -> i64:
     """How long a failure report is valid. Old reports must not add up to a majority (scenario an_old_report)."""
     return core.state.settings.node_timeout_ms * REPORT_TIMEOUTS

@@ -396,7 +396,7 @@ class Cluster:
             quorum.on_mark(core, sender, message.voters)
         epochs.observe(core, message.current_epoch)
         if message.config_epoch > sender.config_epoch:
-            ownership.record_given_up(self.state, message, sender)
+            self.state.record_given_up(sender, message.slots)
             sender.config_epoch = message.config_epoch
             if sender.primary is None:  # a replica's line has its primary's epoch
                 core.unsaved = True

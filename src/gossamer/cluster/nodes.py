@@ -402,6 +402,15 @@ class State:
         if self.not_claimed:
             self.not_claimed = {slot for slot in self.not_claimed if not taken >> int(slot) & 1}
 
+    def record_given_up(self, node: Node, claimed: bytes) -> None:
+        """Mark a node's slots that a newer claim lacks, before that claim raises the node's config epoch.
+
+        Otherwise an UPDATE would list them under the new epoch, and their real owner would delete its keys (scenario
+        a_bystander_receives_only_the_epoch). A replica's packets have its primary's claim, which counts for both nodes.
+        """
+        for slot in slots_of(without(node.slots, claimed)):
+            self.not_claimed.add(slot)
+
     def is_unclaimed(self, slot: i64) -> bool:
         """Whether a slot has no owner, or one that has ceased to claim it."""
         return self.owners[slot] is None or slot in self.not_claimed

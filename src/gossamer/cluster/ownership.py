@@ -24,7 +24,7 @@ from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
 from gossamer.cluster import epochs, former_shard, imported, left_keys, replacement, roles, succession
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State, bitmap_of, common, without
-from gossamer.cluster.wire import NO_ID, NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
+from gossamer.cluster.wire import NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
 
 OCTETS: Final = 2048  # the size of a slot bitmap in bytes
 
@@ -50,17 +50,6 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
                 send_update(core, sender, owner, REFUSES_CLAIM)
     if primary.slots != message.slots:
         answer_old_claim(core, message, sender)
-
-
-def record_given_up(state: State, message: Message, sender: Node) -> None:
-    """Mark the slots that the sender has given up, before a packet of any type raises its config epoch.
-
-    Otherwise an UPDATE would list them under the new epoch, and their real owner would delete its keys (scenario
-    a_bystander_receives_only_the_epoch).
-    """
-    if message.primary == NO_ID:
-        for slot in slots_of(without(sender.slots, message.slots)):
-            state.not_claimed.add(slot)
 
 
 def adopt_released(core: Core, message: Message, source: Node) -> None:

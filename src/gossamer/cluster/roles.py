@@ -55,7 +55,9 @@ def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | No
             state.set_owner(slot, None)
         return
     record_primary(core, primary)
-    primary.config_epoch = max(primary.config_epoch, message.config_epoch)
+    if message.config_epoch > primary.config_epoch:
+        state.record_given_up(primary, message.slots)
+        primary.config_epoch = message.config_epoch
     for slot in slots_of(sender.slots):
         is_claimed: bool = message.slots[slot >> 3] >> (slot & 7) & 1 != 0
         state.set_owner(slot, primary if is_claimed else None)

@@ -149,6 +149,8 @@ def check_for_lost_data(core: Core) -> None:
         core.state_check_due = True
         if lacks:
             core.log(LOG_WARNING, b"My replicas may have more data than I: one of them should take over.")
+        else:
+            failure.backdate_pings(core)
     claimant = replacement.successor(core) if lacks else None
     if claimant is not None and claimant.link is not None and core.lacks_claim(claimant):
         gossip.send_heartbeat(core, claimant.link, PONG)

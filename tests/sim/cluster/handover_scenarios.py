@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gossamer.cluster import epochs, gossip, ownership
+from gossamer.cluster import epochs, gossip, ownership, roles
 from gossamer.cluster.migration.record import CLAIMED, Handover
 from gossamer.cluster.wire import PONG, PUBLISH
 from sim.cluster.handovers import hand_over
@@ -230,3 +230,70 @@ def a_bystander_receives_only_the_epoch(run: ScenarioRun) -> None:
     assert source is not None
     nodes[5].machine.read_head(nodes[0].machine.core.new_message(PUBLISH), source)
     reconnect_the_target_first(run, nodes)
+
+
+def send_view_of_the_source(run: ScenarioRun, bystander: Process) -> None:
+    """The target gets the bystander's UPDATE about the source, and must keep its keys."""
+    nodes = run.simulator.processes
+    source = run.simulator.node_of(nodes[0], bystander)
+    assert source is not None
+    ownership.on_update(nodes[1].machine.core, ownership.update_about(bystander.machine.core, source))
+    run.heal()
+    expect_no_loss(run)
+
+
+@scenario
+def a_bystander_receives_the_epoch_from_the_demoted_source(run: ScenarioRun) -> None:
+    """It misses the handover and a failover. Then a packet that is no heartbeat brings the successor's epoch."""
+    nodes = run.begin()
+    run.cut(nodes[5], nodes[0], nodes[1], nodes[3], nodes[4])
+    start_handover(run)
+    wait_for(run, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
+    run.wait(300)
+    run.cut(nodes[5], nodes[2])
+    nodes[3].take_over(False)
+    wait_for(run, lambda: nodes[0].state.myself.primary is not None)
+    source = run.simulator.node_of(nodes[0], nodes[5])
+    assert source is not None
+    nodes[5].machine.read_head(nodes[0].machine.core.new_message(PUBLISH), source)
+    send_view_of_the_source(run, nodes[5])
+
+
+@scenario
+def a_bystander_receives_the_epoch_from_a_new_replica(run: ScenarioRun) -> None:
+    """An empty primary becomes a replica of the source, whose epoch has grown since the handover."""
+    nodes = run.begin(empty=1)
+    bystander, newcomer = nodes[5], nodes[6]
+    run.cut(bystander, nodes[0], nodes[1], nodes[3], nodes[4])
+    start_handover(run)
+    wait_for(run, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
+    run.cut(nodes[1], nodes[0], nodes[3], newcomer)
+    epochs.bump_without_consensus(nodes[0].machine.core)
+    gossip.announce(nodes[0].machine.core)
+    run.wait(100)
+    newcomer.machine.core.now_ms = run.simulator.now
+    source = run.simulator.node_of(nodes[0], newcomer)
+    assert source is not None
+    roles.follow(newcomer.machine.core, source)
+    gossip.announce(newcomer.machine.core)
+    run.wait(100)
+    send_view_of_the_source(run, bystander)
+
+
+@scenario
+def a_demoted_source_has_an_old_record(run: ScenarioRun) -> None:
+    """It has its successor's data, but no PING has ended its record. Only FORCE makes it a candidate."""
+    nodes = run_to_claim(run)
+    nodes[0].crash()
+    wait_for(run, lambda: nodes[3].state.myself.is_primary() and not nodes[3].state.handovers)
+    nodes[3].bus_stalled_until_ms = run.simulator.now + 10 * FAILOVER_MS
+    nodes[0].start()
+    wait_for(run, lambda: nodes[0].has_data)
+    nodes[3].crash()
+    run.wait(FAILOVER_MS)
+    run.expect(nodes[0].state.myself.is_replica(), "winners", "n0 was elected with an old record")
+    nodes[0].take_over(True)
+    wait_for(run, lambda: nodes[0].state.myself.is_primary())
+    nodes[3].bus_stalled_until_ms = 0
+    nodes[3].start()
+    expect_no_loss(run)

@@ -387,7 +387,10 @@ BY_SCENARIO: Final[dict[Scenario, dict[str, Patch]]] = {
         "does not save which slots were given up": omits(rb"unclaimed-\d+ "),
     },
     handover_scenarios.a_bystander_receives_only_the_epoch: {
-        "extends a new epoch to slots that were given up": (ownership, "record_given_up", nothing),
+        "extends a new epoch to slots that were given up": (State, "record_given_up", nothing),
+    },
+    handover_scenarios.a_demoted_source_has_an_old_record: {
+        "requests votes with an old handover record": (election, "has_unchecked_handovers", answers(False)),
     },
     succession_scenarios.the_successor_restarts: {
         "does not save who was replaced": omits(rb"replaced-\w+ "),

@@ -217,6 +217,7 @@ def stage_for(core: Core, sender: Node, theirs: Handover) -> bytes:
 def mirror(core: Core, records: list[Handover]) -> None:
     """Copy the primary's records, in the stage from which this replica would continue after a failover."""
     state = core.state
+    core.has_mirrored_handovers = True
     for record in records:
         record.abort()
     if [each.text() for each in records] != [each.text() for each in state.handovers.values()]:
