@@ -189,15 +189,18 @@ def a_handover_in_a_minority(run: ScenarioRun) -> None:
     expect_no_loss(run)
 
 
-def outrank_target_unseen(run: ScenarioRun, *unseen: int) -> list[Process]:
-    """The slot moves while n5 is cut off from these nodes.
-
-    Then the source outranks the target, which does not notice.
-    """
-    nodes = run.begin()
+def hand_over_unseen(run: ScenarioRun, *unseen: int) -> None:
+    """The slot moves while n5 is cut off from these nodes."""
+    nodes = run.simulator.processes
     run.cut(nodes[5], *[nodes[index] for index in unseen])
     start_handover(run)
     wait_for(run, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
+
+
+def outrank_target_unseen(run: ScenarioRun, *unseen: int) -> list[Process]:
+    """After `hand_over_unseen`, the source outranks the target, which does not notice."""
+    nodes = run.begin()
+    hand_over_unseen(run, *unseen)
     run.cut(nodes[1], nodes[0], nodes[3])
     epochs.bump_without_consensus(nodes[0].machine.core)
     gossip.announce(nodes[0].machine.core)
@@ -246,9 +249,7 @@ def send_view_of_the_source(run: ScenarioRun, bystander: Process) -> None:
 def a_bystander_receives_the_epoch_from_the_demoted_source(run: ScenarioRun) -> None:
     """It misses the handover and a failover. Then a packet that is no heartbeat brings the successor's epoch."""
     nodes = run.begin()
-    run.cut(nodes[5], nodes[0], nodes[1], nodes[3], nodes[4])
-    start_handover(run)
-    wait_for(run, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
+    hand_over_unseen(run, 0, 1, 3, 4)
     run.wait(300)
     run.cut(nodes[5], nodes[2])
     nodes[3].take_over(False)
@@ -264,9 +265,7 @@ def a_bystander_receives_the_epoch_from_a_new_replica(run: ScenarioRun) -> None:
     """An empty primary becomes a replica of the source, whose epoch has grown since the handover."""
     nodes = run.begin(empty=1)
     bystander, newcomer = nodes[5], nodes[6]
-    run.cut(bystander, nodes[0], nodes[1], nodes[3], nodes[4])
-    start_handover(run)
-    wait_for(run, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
+    hand_over_unseen(run, 0, 1, 3, 4)
     run.cut(nodes[1], nodes[0], nodes[3], newcomer)
     epochs.bump_without_consensus(nodes[0].machine.core)
     gossip.announce(nodes[0].machine.core)

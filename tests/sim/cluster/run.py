@@ -50,9 +50,10 @@ class Client:
         for process in serving_nodes:
             self.number += 1
             self.rules.on_write(simulator, process, self.alone_since(process))
-            self.rules.accepted.append((simulator.now, process.index, (slot, self.number)))
-            version = process.write(slot, self.number)
-            write, replicas = (slot, self.number), process.replica_count()
+            write = (slot, self.number)
+            self.rules.accepted.append((simulator.now, process.index, write))
+            version = process.write(*write)
+            replicas = process.replica_count()
             simulator.after(
                 CONFIRM_MS, self.confirm, process, version, write, replicas, simulator.now + WAIT_MS
             )
