@@ -566,6 +566,7 @@ class Fixer:
 
     def promote(self, best: Member, node: DiscoveredNode) -> bool:
         """Let a replica replace a dead primary. Returns False if the user declines."""
+        refuse_running(self.view, node)
         reason = f"{node.address} does not answer, and this replica has its keys"
         self.session.print_line(
             f"*** {best} replicates {node.address}, which is dead and owns {number_of(node.slot_count(), 'slot')}."
@@ -610,6 +611,18 @@ class Fixer:
             if not self.session.options.dry_run:
                 strays = [member for member in owners if member is not owner and keys[member.node_id]]
                 self.move_keys_to_owner(slot, owner, strays)
+
+
+def refuse_running(view: ClusterView, primary: DiscoveredNode) -> None:
+    """Raise Stop if only this tool cannot use the primary: a takeover would lose the writes that it still accepts."""
+    view.reread()
+    for member in view.members:
+        for node in member.known:
+            if node.node_id == primary.node_id and node.is_connected and not node.is_failing():
+                raise Stop(
+                    f"[ERR] {member} is still connected to {primary.address}, so replacing that primary could lose "
+                    "writes. Make it reachable from here, or stop it. Then run the same command again."
+                )
 
 
 def has_handover(view: ClusterView) -> bool:
