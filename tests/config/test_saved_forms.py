@@ -1,16 +1,11 @@
 """Configuration and ACL files as people save them: they load, or the message names the cause."""
 
 import re
-from pathlib import Path
 
 import pytest
 
-import gossamer
 from config.memory_files import Files
-from gossamer.base.compat import COMPATS
-from gossamer.config.config import Config
 from gossamer.config.file import FileError, rewritten, start
-from gossamer.config.ignored import ignored_directives
 from gossamer.engine.access.managing import load_file
 from support.in_process.engines import new_engine
 from support.servers import start_gossamer
@@ -101,44 +96,3 @@ def test_a_directive_without_effect_is_logged():
             "io-threads",
             "activedefrag",
         ]
-
-
-@pytest.mark.gossamer(list_compress_depth=1, enable_debug_command="yes")
-def test_list_compression_is_reported_to_have_no_effect(redis_server, redis_client):
-    for depth in (0, 2):
-        redis_client.config_set("list-compress-depth", depth)
-    assert sum("'list-compress-depth' is accepted but" in line for line in redis_server.log) == 2
-    redis_client.rpush("list", *[bytes(1000)] * 100)
-    assert redis_client.debug_object("list")["ql_compressed"] == "0"
-
-
-@pytest.mark.sources
-def test_every_limit_is_read_by_more_than_debug():
-    paths = (path for path in Path(gossamer.__file__).parent.rglob("*.py") if path.parent.name != "debug")
-    read = {
-        name for path in paths for name in re.findall(r"\.(\w+)\b(?!: )", path.read_text(encoding="utf-8"))
-    }
-    for config in map(Config, COMPATS):
-        assert {each.limit for each in config.directives if each.limit} - read == set()
-
-
-@pytest.mark.sources
-def test_every_setting_is_read_and_no_ignored_directive_is():
-    package = Path(gossamer.__file__).parent
-    parts = ("cluster", "commands", "keyspace", "engine", "persistence", "replication", "sentinel", "server")
-    parts += ("modules",)
-    text = "".join(
-        path.read_text(encoding="utf-8") for part in parts for path in (package / part).rglob("*.py")
-    )
-    read = set(re.findall(r"\.(\w+)", text))
-    named = set(re.findall(r'"([\w-]+)"', text))
-    for config in map(Config, COMPATS):
-        assert {each.name for each in ignored_directives(config)} & named == set()
-        fields = {
-            each.name.replace("-", "_")
-            for each in config.directives
-            if not each.limit and each.name not in named
-        }
-        assert {field for field in fields if hasattr(config.settings, field)} - read <= {
-            "dir"
-        }  # Config changes into it

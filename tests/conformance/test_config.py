@@ -45,6 +45,8 @@ OURS = {
     "rdb-load-allow-loss",
     "builtin-modules",
     "heap-management",
+    "value-compression",
+    "debug-compress-at-once",
     "search-split-lines",
     "durability",
     "quorum-timeout",

@@ -8,7 +8,12 @@ import pytest
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
-from gossamer.datatypes.lists import PACKED, PACKED_MAX_BYTES, PLAIN, List
+from gossamer.datatypes.list_nodes import packed_node, raw_node
+from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
+from gossamer.datatypes.quicklist import Quicklist
+from gossamer.keyspace.compression.compressor import Compressor
+from gossamer.rdb.format import QUICKLIST_NODE_PACKED as PACKED
+from gossamer.rdb.format import QUICKLIST_NODE_PLAIN as PLAIN
 from gossamer.resp.writer import ReplyWriter
 from support.servers import ServerAbsent, ServerProcess, start_peer
 from support.wire import WireClient
@@ -160,12 +165,15 @@ class Walk:
             open_elements = quick.front if position == 0 else []
             open_elements = open_elements + (quick.back if position == len(nodes) - 1 else [])
             assert node.count > 0
+            data = node.content()
             if node.raw:
-                assert (node.count, node.size, open_elements) == (1, len(node.data), [])
+                assert (node.count, node.size, open_elements) == (1, len(data), [])
             else:
-                assert listpack.count(node.data) + len(open_elements) == node.count
-                size = len(node.data) + sum(listpack.encoded_size(element) for element in open_elements)
+                assert listpack.count(data) + len(open_elements) == node.count
+                size = len(data) + sum(listpack.encoded_size(element) for element in open_elements)
                 assert size == node.size
+        assert quick.saved_bytes == sum(node.size - len(node.data) for node in nodes if node.codec)
+        assert not nodes or (nodes[0].codec is None and nodes[-1].codec is None)
 
 
 @pytest.mark.sample(len(FILLS))
@@ -179,6 +187,30 @@ def test_a_list_holds_what_a_python_list_would(compat: Compat, fill: int) -> Non
             walk.step()
             walk.check_invariants()
             walk.check_reads()
+
+
+@pytest.mark.sample(4)
+@pytest.mark.parametrize("compat", [REDIS_70, VALKEY_80])
+@pytest.mark.parametrize("fill", [-1, 1, 3, 10])
+@pytest.mark.parametrize("depth", [1, 3])
+def test_a_compressed_list_has_the_same_nodes_and_all_inner_ones_compressed(compat, fill, depth) -> None:
+    limits = limits_of(compat, fill)
+    limits.compressor = compressor = Compressor(None)
+    compressor.depth = depth
+    compressor.cache.limit_bytes = 1 << 20
+    walk, plain = (Walk(random.Random(f"{fill} {depth}"), each) for each in (limits, limits_of(compat, fill)))
+    most_saved = 0
+    for _ in range(200):
+        for each in (walk, plain):
+            each.step()
+            each.check_invariants()
+            each.check_reads()
+        assert nodes_of(walk.value.copy()) == nodes_of(plain.value.copy())
+        most_saved = max(most_saved, walk.value.saved_bytes())
+        if quick := walk.value.quicklist:
+            inner = quick.nodes[quick.first + depth : max(len(quick.nodes) - depth, 0)]
+            assert not any(node.codec is None and compressor.compress(node.data) for node in inner)
+    assert most_saved > 0
 
 
 @pytest.mark.parametrize("compat", [REDIS_70, VALKEY_80])
@@ -201,7 +233,7 @@ def test_a_copy_and_a_reloaded_list_are_equal_and_independent(compat: Compat) ->
         if not walk.model:
             continue
         copy = walk.value.copy()
-        loaded = List.from_nodes(*nodes_of(copy), walk.limits)
+        loaded = from_nodes(*nodes_of(copy), walk.limits)
         rebuilt = List.from_elements(walk.model, walk.limits)
         for other in (copy, loaded, rebuilt):
             assert other.elements() == walk.model
@@ -211,11 +243,21 @@ def test_a_copy_and_a_reloaded_list_are_equal_and_independent(compat: Compat) ->
 
 def nodes_of(value: List) -> tuple[list[int], list[bytes]]:
     """The container type and the bytes of each node, as RDB holds them."""
-    nodes, has_plain = value.sealed_nodes(), value.has_plain_nodes()
+    quick, has_plain = value.quicklist, value.has_plain_nodes()
+    nodes = [packed_node(value.lp)]
+    if quick is not None:
+        nodes = [quick.whole_node(at) for at in range(quick.first, len(quick.nodes))]
     return (
         [PLAIN if node.raw and has_plain else PACKED for node in nodes],
         [listpack.encode([node.data]) if node.raw and not has_plain else node.data for node in nodes],
     )
+
+
+def from_nodes(containers: list[int], nodes: list[bytes], limits: Limits) -> List:
+    quick = Quicklist(limits)
+    for container, data in zip(containers, nodes, strict=True):
+        quick.add_last_node(raw_node(data) if container == PLAIN else packed_node(data))
+    return List.from_loaded(quick)
 
 
 def pushed(limits: Limits, elements: list[bytes]) -> List:
@@ -253,8 +295,8 @@ def test_one_element_beyond_the_limit_makes_a_quicklist(compat: Compat) -> None:
 
 def test_a_loaded_list_of_few_large_elements_is_a_listpack_where_the_limit_is_a_count() -> None:
     node = listpack.encode([b"z" * 8192])
-    assert List.from_nodes([2], [node], limits_of(VALKEY_80, 3)).encoding() == b"listpack"
-    assert List.from_nodes([2], [node], limits_of(VALKEY_80, -2)).encoding() == b"quicklist"
+    assert from_nodes([2], [node], limits_of(VALKEY_80, 3)).encoding() == b"listpack"
+    assert from_nodes([2], [node], limits_of(VALKEY_80, -2)).encoding() == b"quicklist"
 
 
 def test_small_lists_stay_packed_and_large_ones_do_not() -> None:

@@ -14,11 +14,12 @@ NEED_A_CLUSTER = {"cluster|flushslot", "trimslots"}  # in tests/cluster/test_lar
 FEW_CASES = [case for case in KEY_CASES if case.startswith(("APPEND", "SINTERSTORE", "RENAME", "TS.DEL"))]
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(3)
 @pytest.mark.slow
+@pytest.mark.parametrize("compresses", [False, True])
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_a_snapshot_interleaved_with_every_write_equals_the_data_at_its_start(seed):
-    run = Run(seed, KEY_CASES)
+def test_a_snapshot_interleaved_with_every_write_equals_the_data_at_its_start(seed, compresses):
+    run = Run(seed, KEY_CASES, compresses)
     assert run.violations() == []
     commands = run.machine.engine.commands.by_name.values()
     everything = [each for command in commands for each in (command, *command.subcommands.values())]

@@ -372,9 +372,16 @@ def start_peer(compat: str, *arguments: str) -> ServerProcess:
     return ServerProcess((PEERS | CURRENT_PEERS)[compat], ["--enable-debug-command", "yes", *arguments])
 
 
+COMPRESSED_AT_ONCE = ("--value-compression", "yes", "--debug-compress-at-once", "yes")
+COMPRESSES = (
+    os.environ.get("GOSSAMER_TEST_COMPRESSION") == "1"
+)  # in every server that start_gossamer() starts
+
+
 def start_gossamer(compat: str = "redis:7.0", *arguments: str) -> ServerProcess:
     """Gossamer emulating `compat`, DEBUG allowed."""
-    return ServerProcess("gossamer", ["--compat", compat, "--enable-debug-command", "yes", *arguments])
+    always = ("--compat", compat, "--enable-debug-command", "yes")
+    return ServerProcess("gossamer", [*always, *(COMPRESSED_AT_ONCE if COMPRESSES else ()), *arguments])
 
 
 NO_MODULES = ("--builtin-modules", "no")  # for comparisons with servers that have none

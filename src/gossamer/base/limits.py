@@ -7,6 +7,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.codec import NodeCompressor
 from gossamer.base.compat import REDIS_72, Compat
 
 # The default of `client-output-buffer-limit replica`. A group keeps the soft limit in memory for an absent member too.
@@ -78,6 +79,7 @@ class Limits:
         self.zset_max_listpack_value: i64 = 64
         self.list_max_listpack_size: i64 = -2
         self.list_packed_threshold_bytes: i64 = 0  # set by DEBUG; 0: only the node size applies
+        self.compressor: NodeCompressor | None = None  # set by the keyspace, once lists may be compressed
         self.stream_node_max_bytes: i64 = 4096
         self.stream_node_max_entries: i64 = 100
         self.array_slice_size: i64 = 4096

@@ -56,7 +56,7 @@ class Processes:
 
 
 class BackgroundTask:
-    """A slow system call (a sync, an unlink) for the background thread. It touches nothing but its file."""
+    """A slow call (a sync, an unlink, a library) for a background thread. It touches nothing but its own data."""
 
     def __init__(self) -> None:
         self.done: bool = False

@@ -284,6 +284,8 @@ def flushall(session: Session, argv: list[bytes]) -> None:
     check_flush_options(argv)
     for database in session.keyspace.databases:
         empty_database(session, database)
+    if session.state.compressor is not None:
+        session.state.compressor.forget_values(session.state.lazyfree)
     session.listener.on_flushed_all()
     session.listener.before_flush_reply(argv)
     session.propagate(argv)  # also where there was nothing to flush

@@ -527,6 +527,8 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
         "list-max-ziplist-size",
     ),
     integer("list-compress-depth", 0, 0, INT_MAX),
+    yes_no("value-compression", False),
+    yes_no("debug-compress-at-once", False, HIDDEN),  # for tests: every value, even if it grows
     integer("set-max-intset-entries", 512, 0, LONG_MAX, 0, "set_max_intset_entries"),
     only(integer("set-max-listpack-entries", 128, 0, LONG_MAX, 0, "set_max_listpack_entries"), "since_72"),
     only(integer("set-max-listpack-value", 64, 0, LONG_MAX, 0, "set_max_listpack_value"), "since_72"),

@@ -87,6 +87,9 @@ class Settings:
         self.daemonize: bool = False
         self.disable_thp: bool = True
         self.heap_management: bool = True
+        self.list_compress_depth: int = 0
+        self.value_compression: bool = False
+        self.debug_compress_at_once: bool = False
         self.databases: int = 0
         self.dbfilename: bytes = b""
         self.dir: bytes = b""

@@ -2,12 +2,14 @@
 
 A node holds a listpack or, if it is "raw", one large element as it is. The few elements at either end of a list are
 "open": they count as part of the first or last node, but are held unpacked in a Python list.
+An inner node may be compressed.
 """
 
 from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.codec import Codec
 from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
@@ -63,6 +65,12 @@ class QuicklistNode:
         self.count: i64 = count
         self.size: i64 = size
         self.raw: bool = raw
+        self.codec: Codec | None = None  # if set, `data` is a frame, which decompresses to `size` bytes
+
+    def content(self) -> bytes:
+        """`data`, decompressed."""
+        codec = self.codec
+        return detached(self.data) if codec is None else codec.decompress(self.data, self.size)
 
 
 def max_unpacked(length: i64, size: i64) -> i64:

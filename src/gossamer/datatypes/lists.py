@@ -25,7 +25,6 @@ from gossamer.datatypes.list_nodes import (
     limit_bytes,
     limit_count,
     packed_node,
-    raw_node,
 )
 from gossamer.datatypes.listpack_replies import write_entry, write_run
 from gossamer.datatypes.quicklist import Quicklist
@@ -34,9 +33,6 @@ from gossamer.resp.writer import ReplyWriter
 
 PACKED_MAX_BYTES: Final = 8192  # the default limit of a node
 ENTRY_OVERHEAD_MAX_BYTES: Final = 10
-
-PLAIN: Final = 1  # containers of a node in RDB
-PACKED: Final = 2
 
 
 @final
@@ -51,6 +47,7 @@ class List(Value):
         self.lp: bytes = packed  # the elements, while `quicklist` is None
         self.quicklist: Quicklist | None = None
         self.grown: bool = False
+        self.accounted_saving: i64 = 0  # the saved_bytes() that the database has counted
 
     @staticmethod
     def create(limits: Limits) -> "List":
@@ -62,15 +59,9 @@ class List(Value):
         return List(limits, packed)
 
     @staticmethod
-    def from_nodes(containers: list[int], nodes: list[bytes], limits: Limits) -> "List":
-        """A list from RDB nodes. Each has a container type and data: a valid, non-empty listpack or a plain element."""
-        quicklist = Quicklist(limits)
-        index: i64 = 0
-        while index < len(nodes):
-            data = nodes[index]
-            quicklist.add_last_node(raw_node(data) if containers[index] == PLAIN else packed_node(data))
-            index += 1
-        result = List(limits, listpack.EMPTY)
+    def from_loaded(quicklist: Quicklist) -> "List":
+        """A list of nodes that were loaded."""
+        result = List(quicklist.limits, listpack.EMPTY)
         result.quicklist = quicklist
         result.convert_loaded()
         return result
@@ -78,12 +69,9 @@ class List(Value):
     @staticmethod
     def from_elements(elements: list[bytes], limits: Limits) -> "List":
         """A list of these elements, with the nodes that pushing them one by one would create."""
-        result = List(limits, listpack.EMPTY)
         quicklist = Quicklist(limits)
-        result.quicklist = quicklist
         quicklist.fill(elements)
-        result.convert_loaded()
-        return result
+        return List.from_loaded(quicklist)
 
     # -- what every value has -----------------------------------------------------------------------------
 
@@ -113,6 +101,10 @@ class List(Value):
         if quicklist is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.lp)
         return OBJECT_BYTES + quicklist.memory_bytes()
+
+    def saved_bytes(self) -> i64:
+        """What the compression of its nodes saves."""
+        return i64(0) if self.quicklist is None else self.quicklist.saved_bytes
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         if self.quicklist is not None:
@@ -286,14 +278,6 @@ class List(Value):
         quicklist = self.quicklist
         return listpack.entries(self.lp) if quicklist is None else quicklist.elements()
 
-    def sealed_nodes(self) -> list[QuicklistNode]:
-        """The nodes, with every element packed into them; a listpack gives one. The caller must not change them."""
-        quicklist = self.quicklist
-        if quicklist is None:
-            return [packed_node(self.lp)]
-        quicklist.settle()
-        return quicklist.nodes[quicklist.first :]
-
     def has_plain_nodes(self) -> bool:
         """Whether RDB saves an oversized element as a PLAIN node, rather than in a listpack of its own."""
         return self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
@@ -397,14 +381,16 @@ class List(Value):
             count: i64 = node.count
             kept: i64 = count
             if node.raw:
-                if node.data == element:
+                if node.size == len(element) and node.content() == element:
                     quicklist.drop_nodes(at, at + 1)
                     kept = 0
             else:
-                lp = _remove_equal(node.data, element, left, backwards)
-                if lp is not node.data:
+                data = node.data if node.codec is None else node.content()
+                lp = _remove_equal(data, element, left, backwards)
+                if lp is not data:
                     kept = listpack.count(lp)
                     quicklist.put_data(at, lp, kept)
+                    quicklist.compress_inner(at, at + 1)
             left -= count - kept
             if kept > 0:
                 skipped += 1

@@ -69,7 +69,7 @@ from gossamer.datatypes.buckets import (
 )
 from gossamer.datatypes.listpack_replies import write_bulk_span
 from gossamer.datatypes.overflow import OVERFLOW_BYTES, SLOT_BYTES, OverflowStore, held_bytes
-from gossamer.datatypes.value import KIND_LAST_STRING, LIST_HEAD_BYTES, heap_bytes, in_heap
+from gossamer.datatypes.value import KIND_OBJECT, LIST_HEAD_BYTES, heap_bytes, in_heap
 from gossamer.resp.writer import ReplyWriter
 
 ENTRIES_PER_BUCKET: Final = 8
@@ -239,6 +239,14 @@ class PackedTable:
             return cut(self.overflow.strings[self.found_reference()], start, stop)
         return cut(self.buckets[self.at_bucket], self.at_payload + start, self.at_payload + stop)
 
+    def found_number(self, at: i64, width: i64) -> i64:
+        """The little-endian number at an offset that is within found_payload()."""
+        if self.at_meta & META_ARENA:
+            return self.own_arena().number(self.found_reference(), at, width)
+        if self.at_meta & META_OBJECT:
+            return load(self.overflow.strings[self.found_reference()], at, width)
+        return load(self.buckets[self.at_bucket], self.at_payload + at, width)
+
     def write_found(self, out: BytesWriter) -> None:
         """out.write(found_payload()), without the copy."""
         if self.at_meta & META_ARENA:
@@ -270,9 +278,9 @@ class PackedTable:
         return True
 
     def placement(self, kind: i64, size: i64) -> i64:
-        """Where a payload belongs: META_ARENA, META_OBJECT, or 0 for the bucket."""
+        """Where a payload belongs: META_ARENA, META_OBJECT, or 0 for the bucket. With KIND_OBJECT it is compressed."""
         if self.extra == ACCESS_BYTES and size >= ARENA_FROM_BYTES:
-            if size <= (i64(VALUE_MAX_BYTES) if kind <= KIND_LAST_STRING else ARENA_COLLECTION_MAX_BYTES):
+            if size <= (i64(VALUE_MAX_BYTES) if kind <= KIND_OBJECT else ARENA_COLLECTION_MAX_BYTES):
                 return META_ARENA
         return META_OBJECT if size > PAYLOAD_EMBED_MAX_BYTES else 0
 

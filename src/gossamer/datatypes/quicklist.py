@@ -13,8 +13,12 @@ they belong to the first and to the last node, whose `count` and `size` include 
 max_unpacked() elements, the inner three quarters are packed ("sealed") into its node at once; when it is empty,
 up to half of that maximum are unpacked from its node.
 
+With `limits.compressor`, a node is compressed when enough others lie between it and either end. A read leaves it so; a
+change decompresses it, and compresses it again.
+
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
-nothing is open at an end whose node is raw; `nodes[:first]` is room for new first nodes.
+nothing is open at an end whose node is raw; the first and the last node are not compressed; `nodes[:first]` is room for
+new first nodes.
 """
 
 from typing import Final, final
@@ -22,7 +26,8 @@ from typing import Final, final
 from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import detached, lent, prefetch_item, write_number
+from gossamer.base.codec import Codec
+from gossamer.base.intrinsics import detached, heap_copy, lent, prefetch_item, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.list_nodes import (
@@ -65,7 +70,9 @@ class Quicklist:
         self.front: list[bytes] = []
         self.back: list[bytes] = []
         self.length: i64 = 0
-        self.nodes_bytes: i64 = 0
+        self.nodes_bytes: i64 = 0  # without compression
+        self.saved_bytes: i64 = 0  # by compression
+        self.shifted: i64 = 0  # how far the nodes have moved in `nodes`, as the room before them changed
 
     def node_count(self) -> i64:
         return len(self.nodes) - self.first
@@ -76,6 +83,7 @@ class Quicklist:
         return (
             QUICKLIST_BYTES
             + self.nodes_bytes
+            - self.saved_bytes
             + NODE_BYTES * self.node_count()
             + OPEN_ELEMENT_BYTES * open_elements
         )
@@ -104,13 +112,16 @@ class Quicklist:
             room: i64 = max(8, len(self.nodes) // 2)
             self.nodes[0:0] = [_ROOM] * int(room)
             self.first = room
+            self.shifted += room
         self.first -= 1
         self.nodes[self.first] = node
         self.record_added(node)
+        self.compress_next_inner(True)
 
     def add_last_node(self, node: QuicklistNode) -> None:
         self.nodes.append(node)
         self.record_added(node)
+        self.compress_next_inner(False)
 
     def add_node(self, at: i64, node: QuicklistNode) -> None:
         """Put a node at `nodes[at]`."""
@@ -131,6 +142,8 @@ class Quicklist:
             node = self.nodes[at]
             self.length -= node.count
             self.nodes_bytes -= node.size
+            if node.codec is not None:
+                self.saved_bytes -= node.size - i64(len(node.data))
             at += 1
         if start == self.first and stop < len(self.nodes):
             at = start
@@ -140,13 +153,19 @@ class Quicklist:
             self.first = stop
             if self.first > 64 and self.first * 2 > len(self.nodes):
                 del self.nodes[: self.first]
+                self.shifted -= self.first
                 self.first = 0
         else:
             del self.nodes[start:stop]
+        if self.limits.compressor is not None:
+            self.expand_ends(self.limits.compressor.depth)
 
     def put_data(self, at: i64, lp: bytes, count: i64) -> None:
         """Give the node at `at`, which has no open elements, another content; an empty one drops the node."""
         node = self.nodes[at]
+        if node.codec is not None:
+            self.saved_bytes -= node.size - i64(len(node.data))
+            node.codec = None
         self.length += count - node.count
         self.nodes_bytes += len(lp) - node.size
         node.data = lp
@@ -204,6 +223,65 @@ class Quicklist:
             node.size = len(out) + 1
         if node.count > 0:
             self.add_last_node(packed_node(listpack.finish(out, node.count)))
+
+    # -- compression --------------------------------------------------------------------------------------
+
+    def set_form(self, node: QuicklistNode, data: bytes, codec: Codec | None) -> None:
+        """Store the same content in another form: as a frame of that codec, or uncompressed."""
+        self.saved_bytes += i64(len(node.data)) - i64(len(data))
+        node.data = data if codec is None else heap_copy(data)  # a library's result has spare room
+        node.codec = codec
+
+    def expanded(self, at: i64) -> QuicklistNode:
+        """The node at `at`, no longer compressed."""
+        node = self.nodes[at]
+        if node.codec is not None:
+            self.set_form(node, node.content(), None)
+        return node
+
+    def expand_ends(self, depth: i64) -> None:
+        """After nodes were dropped: expand those at the ends, and those that are now just within the depth."""
+        last: i64 = i64(len(self.nodes)) - 1
+        if last < self.first:
+            return
+        self.expanded(self.first)
+        self.expanded(last)
+        if 1 < depth <= self.node_count():
+            self.expanded(self.first + depth - 1)
+            self.expanded(last - depth + 1)
+
+    def compress_inner(self, start: i64, stop: i64) -> None:
+        """Compress those of `nodes[start:stop]` that are far enough from the ends. The range may exceed the list."""
+        compressor = self.limits.compressor
+        if compressor is None or compressor.depth == 0:
+            return
+        depth: i64 = compressor.depth
+        for at in range(max(start, self.first + depth), min(stop, i64(len(self.nodes)) - depth)):
+            node = self.nodes[at]
+            if node.codec is None and node.size == len(node.data):
+                frame = compressor.compress(node.data)
+                if frame is not None:
+                    self.set_form(node, frame, compressor.codec)
+
+    def compress_next_inner(self, at_front: bool) -> None:
+        """Compress the node that a new one has moved away from that end."""
+        compressor = self.limits.compressor
+        if compressor is not None:
+            at: i64 = self.first + compressor.depth if at_front else len(self.nodes) - 1 - compressor.depth
+            self.compress_inner(at, at + 1)
+
+    def compress_around(self, at: i64) -> None:
+        """After a change at `at`, which may have split and merged the neighbours."""
+        if self.limits.compressor is not None:
+            self.compress_inner(at - 3, at + 4)
+            self.compress_next_inner(True)
+            self.compress_next_inner(False)
+
+    def read(self, node: QuicklistNode) -> bytes:
+        """The content of a compressed node, for a command that is likely to be repeated."""
+        compressor = self.limits.compressor
+        assert compressor is not None and node.codec is not None
+        return compressor.read_node(node, node.codec, node.data, node.size)
 
     # -- the ends -----------------------------------------------------------------------------------------
 
@@ -372,6 +450,9 @@ class Quicklist:
             return detached(self.back[index - back_start])
         at, offset = self.locate(index)
         node = self.nodes[at]
+        if node.codec is not None:
+            data = self.read(node)
+            return data if node.raw else listpack.element_at(data, listpack.seek(data, offset))
         if node.raw:
             return detached(node.data)
         if at == self.first:
@@ -399,13 +480,12 @@ class Quicklist:
                 offset -= fronts
             while sealed > 0:
                 node = self.nodes[at]
-                if not reply.accepts(i64(len(lent(node.data))) if node.raw else i64(0)):
+                if not reply.accepts(node.size if node.raw else i64(0)):
                     return
-                if node.raw:
-                    write_bulk(out, lent(node.data))
-                    sealed -= 1
+                if node.codec is None:
+                    sealed -= write_from_node(out, lent(node.data), node.raw, offset, sealed)
                 else:
-                    sealed -= write_run(out, lent(node.data), listpack.seek(lent(node.data), offset), sealed)
+                    sealed -= write_from_node(out, self.read(node), node.raw, offset, sealed)
                 offset = 0
                 at += 1
             start = back_start
@@ -424,7 +504,9 @@ class Quicklist:
         while at < len(self.nodes):
             node = self.nodes[at]
             if node.raw:
-                result.append(detached(node.data))
+                result.append(node.content())
+            elif node.codec is not None:
+                result.extend(listpack.entries(node.content()))
             else:
                 result.extend(listpack.entries(lent(node.data)))
             at += 1
@@ -432,9 +514,9 @@ class Quicklist:
         return result
 
     def whole_node(self, at: i64) -> QuicklistNode:
-        """A copy of the node at `at` with its open elements in it."""
+        """An uncompressed copy of the node at `at`, with its open elements in it."""
         node = self.nodes[at]
-        data = detached(node.data)
+        data = node.content()
         if at == self.first and self.front:
             data = listpack.insert_at(data, listpack.first(data), copies(self.front)[::-1])
         if at == len(self.nodes) - 1 and self.back:
@@ -448,8 +530,12 @@ class Quicklist:
         at: i64 = self.first
         while at < len(self.nodes):
             node = self.nodes[at]
-            result.add_last_node(QuicklistNode(node.data, node.count, node.size, node.raw))
+            copy = QuicklistNode(node.data, node.count, node.size, node.raw)
+            copy.codec = node.codec
+            result.nodes.append(copy)
+            result.record_added(copy)
             at += 1
+        result.saved_bytes = self.saved_bytes
         return result
 
     # -- changing the middle ------------------------------------------------------------------------------
@@ -467,8 +553,8 @@ class Quicklist:
             return
         self.settle()
         at, offset = self.locate(start)
-        node = self.nodes[at]
         if offset > 0:
+            node = self.expanded(at)
             removed: i64 = min(n, node.count - offset)
             lp = listpack.delete_at(node.data, listpack.seek(node.data, offset), removed)
             self.put_data(at, lp, node.count - removed)
@@ -479,16 +565,21 @@ class Quicklist:
             n -= self.nodes[stop].count
             stop += 1
         if n > 0:
-            node = self.nodes[stop]
+            node = self.expanded(stop)
             lp = listpack.delete_at(node.data, listpack.HEADER_BYTES, n)
             self.put_data(stop, lp, node.count - n)
         if stop > at:
             self.drop_nodes(at, stop)
+        self.compress_inner(at - 1, at + 1)
 
     def insert(self, index: i64, element: bytes, after: bool, limits_apply: bool) -> None:
         """Add an element beside the one at `index`. A node's size limits are ignored unless `limits_apply`."""
         self.settle()
         at, offset = self.locate(index)
+        self.insert_beside(at, offset, element, after, limits_apply)
+        self.compress_around(at)
+
+    def insert_beside(self, at: i64, offset: i64, element: bytes, after: bool, limits_apply: bool) -> None:
         node = self.nodes[at]
         size: i64 = len(element)
         # The index in the node before which the new element goes.
@@ -519,13 +610,13 @@ class Quicklist:
             self.add_node(at + 1 if after else at, fresh)
 
     def insert_into(self, at: i64, offset: i64, element: bytes) -> None:
-        node = self.nodes[at]
+        node = self.expanded(at)
         pos: i64 = listpack.seek(node.data, offset) if offset < node.count else i64(-1)
         self.put_data(at, listpack.insert_at(node.data, pos, [element]), node.count + 1)
 
     def split(self, at: i64, offset: i64) -> None:
         """Divide a node in two, the second beginning at what was `offset`."""
-        node = self.nodes[at]
+        node = self.expanded(at)
         lp = node.data
         pos: i64 = listpack.seek(lp, offset)
         total: i64 = node.count
@@ -554,7 +645,7 @@ class Quicklist:
         count: i64 = node.count + other.count
         if node.raw or other.raw or size > self.max_bytes or 0 <= self.max_count < count:
             return False
-        lp = listpack.concatenate(node.data, other.data)
+        lp = listpack.concatenate(self.expanded(at).data, self.expanded(at + 1).data)
         self.drop_nodes(at + 1, at + 2)
         self.put_data(at, lp, count)
         return True
@@ -563,7 +654,7 @@ class Quicklist:
         """Replace the element at `index`."""
         self.settle()
         at, offset = self.locate(index)
-        node = self.nodes[at]
+        node = self.expanded(at)
         large: bool = limits_apply and (len(element) > self.max_bytes or self.needs_own_node(len(element)))
         splits: bool = self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
         if node.raw and large:
@@ -571,7 +662,7 @@ class Quicklist:
             node.data = element
             node.size = len(element)
         elif node.raw and splits:
-            self.insert(index, element, True, limits_apply)
+            self.insert_beside(at, offset, element, True, limits_apply)
             self.drop_nodes(at, at + 1)
         elif node.raw:
             self.put_data(at, listpack.encode([element]), 1)
@@ -586,3 +677,12 @@ class Quicklist:
         else:
             lp = listpack.replace_at(node.data, listpack.seek(node.data, offset), element)
             self.put_data(at, lp, node.count)
+        self.compress_around(at)
+
+
+def write_from_node(out: BytesWriter, data: bytes, raw: bool, offset: i64, most: i64) -> i64:
+    """Write a node's elements from `offset` on as bulk strings; returns their number."""
+    if raw:
+        write_bulk(out, data)
+        return 1
+    return write_run(out, data, listpack.seek(data, offset), most)

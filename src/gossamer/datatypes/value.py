@@ -14,7 +14,9 @@ from gossamer.base.intrinsics import heap_copy
 KIND_STRING: Final = 0  # plain bytes; the encoding follows from the content
 KIND_STRING_EMBSTR: Final = 1  # plain bytes that INCRBYFLOAT wrote: never reported as int
 KIND_STRING_RAW: Final = 2  # plain bytes, by APPEND, SETRANGE ...: neither int nor embstr
-KIND_OBJECT: Final = 3  # a Value object (even a StringBuffer), held in the overflow store (overflow.py)
+# A Value object (even a StringBuffer), held in the overflow store (overflow.py); or, if the payload is bytes, a
+# compressed value of any other kind (keyspace/compression/entries.py).
+KIND_OBJECT: Final = 3
 KIND_LIST_LISTPACK: Final = 4
 KIND_HASH_LISTPACK: Final = 5
 KIND_SET_INTSET: Final = 6

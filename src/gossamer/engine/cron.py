@@ -18,7 +18,8 @@ from gossamer.engine.deferring.budgets import SHORT, Budget
 from gossamer.engine.engine import Engine
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
-from gossamer.engine.server_flags import SERVER_LOADING, SERVER_MAXMEMORY, SERVER_PAUSED
+from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY, SERVER_PAUSED
+from gossamer.keyspace.compression.background import Compression
 from gossamer.keyspace.expiry import ExpireCycle
 
 IDLE: Final = "Closing idle client"
@@ -42,6 +43,8 @@ class Cron:
         self.timeout_s: i64 = 0
         self.unvisited: list[Client] = []  # in this second; the next is the last
         self.active: i64 = 0  # among the visited
+        self.add_timer: Callable[[i64, Callable[[], int]], None] | None = None  # set by start()
+        self.is_compressing: bool = False  # compress() has a timer
         self.visit_budget: Budget = Budget(engine.loop_state.budgets, SHORT)
         for name in ("timeout", "active-expire-effort", "hz"):
             config.on_change(name, self.configure)
@@ -53,6 +56,7 @@ class Cron:
 
     def start(self, add_timer: Callable[[i64, Callable[[], int]], None]) -> None:
         """Start the timers. `add_timer(ms, call)` runs `call` after `ms`, then after each delay that it returns."""
+        self.add_timer = add_timer
         add_timer(1, self.tick)
         add_timer(1, self.expire)
         add_timer(1, self.free)
@@ -66,6 +70,22 @@ class Cron:
             if self.memory.counted_for_eviction_bytes() > engine.limits.maxmemory_bytes:
                 return 1
         return 100
+
+    def tend_compression(self, compression: Compression, now_us: i64) -> None:
+        is_loading: bool = self.engine.server_flags.bits & (SERVER_LOADING | SERVER_ASYNC_LOADING) != 0
+        has_work: bool = compression.tick(now_us, self.memory.used_bytes(), is_loading)
+        add_timer = self.add_timer
+        if has_work and not self.is_compressing and add_timer is not None:
+            self.is_compressing = True
+            add_timer(0, self.compress)
+
+    def compress(self) -> int:
+        """Run a slice of compression; returns the ms until the next, or -1 to wait for the next tick."""
+        engine = self.engine
+        self.is_compressing = False
+        if engine.compression is not None and not engine.loop_state.runs_command():
+            self.is_compressing = engine.compression.run_slice(engine.clock, self.memory.used_bytes())
+        return 1 if self.is_compressing else -1
 
     def free(self) -> int:
         """Run a lazy-free step; returns the ms until the next run."""
@@ -102,6 +122,8 @@ class Cron:
             self.each_second(now_us)
         engine.keyspace.modules.has_work = engine.keyspace.modules.active
         engine.key_sizes.step()
+        if engine.compression is not None:
+            self.tend_compression(engine.compression, now_us)
         stop_hot_keys_if_due(engine)
         if not engine.pausing.stops_writes() and not engine.loop_state.runs_command():
             engine.blocking.poll(True)

@@ -103,6 +103,7 @@ from gossamer.engine.waits.reasons import (
 )
 from gossamer.engine.waits.wait import RUNNING, WAITING
 from gossamer.keyspace.change_guard import ChangeGuard
+from gossamer.keyspace.compression.background import Compression
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.own_expiry import ReplicaWrittenExpiries
@@ -151,6 +152,7 @@ class Engine(Resumer):
         self.state.set_time(clock.unix_us() // 1000)
         self.keyspace: Keyspace = Keyspace(self.state, databases)
         self.keyspace.modules.keyspace = self.keyspace
+        self.compression: Compression | None = None
         self.module_versions: dict[bytes, int] = {}  # built-in module name -> version
         self.own_expiring: ReplicaWrittenExpiries = ReplicaWrittenExpiries(self.keyspace, clock)
         self.memory_checked: i64 = -1  # now_ms + dirty when a read last passed the maxmemory check

@@ -12,6 +12,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError, GossamerError
 from gossamer.base.event_log import EventLog
+from gossamer.base.processes import Background
 from gossamer.commands.table import Command
 from gossamer.engine.client import Client
 from gossamer.engine.observation.info_values import InfoFields, InfoSource
@@ -54,6 +55,10 @@ class EngineHooks:
 
     def before_flush(self) -> None:
         """Make writes durable before this iteration's replies are sent. An exception here stops the server."""
+
+    def new_background(self) -> Background | None:
+        """A thread for slow calls; without one, they run at once."""
+        return None
 
     def free_memory(self) -> bool:
         """Evict until memory is within the limit; False if that is impossible."""

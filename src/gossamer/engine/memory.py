@@ -1,8 +1,9 @@
 """Memory accounting for INFO memory, maxmemory and MEMORY STATS.
 
 `used_memory` counts keys and values with their tables, client and cluster bus buffers, the Lua runtimes, the text
-of scripts and functions, and the tables of a weighted policy. It excludes the program itself (Python, the compiled
-code, the command table), which therefore counts against no limit.
+of scripts and functions, the tables of a weighted policy, and the dictionaries for compression. It excludes the program
+itself (Python, the compiled code, the command table), which therefore counts against no limit. It also excludes the
+copies of compressed values that are being read, so that reads never cause evictions.
 Resident memory is reported by the OS; INFO shows the program's share of it.
 """
 
@@ -76,4 +77,6 @@ class MemoryAccount:
         weighted = self.engine.state.weighted
         if weighted is not None:
             buffers += weighted.used_bytes()
+        if self.engine.state.compressor is not None:
+            buffers += self.engine.state.compressor.used_bytes()
         return buffers + self.scripts_bytes + self.sources_bytes() + self.engine.keyspace.used_bytes()

@@ -20,7 +20,7 @@ from gossamer.datatypes.packed_table import PackedTable, keys_in
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import KIND_MODULE_INLINE, KIND_OBJECT, KIND_STREAM_PACKED, Value
 from gossamer.keyspace.change_guard import STEPWISE_BYTES
-from gossamer.keyspace.protected_keys import ProtectedKeys
+from gossamer.keyspace.compression.entries import is_compressed, own_kind
 from gossamer.keyspace.slot_tables import GROUP_SLOTS, SlotTables
 from gossamer.keyspace.state import KeyspaceState
 from gossamer.keyspace.stored_entry import StoredEntry, object_bytes, prefetch_ahead
@@ -107,15 +107,14 @@ class Capture:
         index: i64,
         table: PackedTable,
         by_slot: SlotTables | None,
-        protected: ProtectedKeys,
-        state: KeyspaceState,
+        entry: StoredEntry,
         receiver: KeyReceiver,
     ) -> None:
         self.index: i64 = index  # of the database at the instant
-        self.state: KeyspaceState = state
+        self.state: KeyspaceState = entry.state
         self.receiver: KeyReceiver = receiver
         self.by_slot: SlotTables | None = by_slot
-        self.entry: StoredEntry = StoredEntry(state, protected)
+        self.entry: StoredEntry = entry
         self.all: list[Cells] = []
         self.of_slot: list[Cells | None] = []
         self.has_objects: bool = False
@@ -256,7 +255,7 @@ class Capture:
     def deliver_found(self, table: PackedTable) -> None:
         size: i64 = object_bytes(table)
         if size >= STEPWISE_BYTES:
-            large = StoredEntry(self.state, self.entry.protected)
+            large = StoredEntry(self.state, self.entry.protected, self.entry.compressed)
             large.read_by_reference(table)
             self.receiver.receive_large(self.index, large, size)
         else:
@@ -264,7 +263,7 @@ class Capture:
             self.receiver.receive(self.index, self.entry)
 
     def preview_found(self, table: PackedTable) -> None:
-        kind: i64 = table.at_meta & META_KIND
+        kind: i64 = own_kind(table) if is_compressed(table) else table.at_meta & META_KIND
         if kind == KIND_OBJECT and isinstance(table.found_object(), StringBuffer):
             return
         if kind == KIND_OBJECT or kind == KIND_STREAM_PACKED or kind == KIND_MODULE_INLINE:

@@ -3,7 +3,7 @@
 Owns how keys are stored, and hides that: commands see `bytes` for strings and `Value` objects for other types. It
 does not know clients. The keys are in a hash table (datatypes/packed_table.py) that keeps short values in the bucket
 itself and long ones in its "overflow store", a list of Python objects. A small collection is "packed": stored as one
-byte string, and decoded for each command (entries.py).
+byte string, and decoded for each command (entries.py). Strings and packed values may be compressed (compression/).
 
 Invariants: a Value with `ref >= 0` is "held", i.e. stored as an object in slot `ref` of the overflow store, and its
 `accounted` bytes are part of `used_bytes()`; a Value decoded from an entry (`ref == -1`) is a copy that must be
@@ -23,7 +23,7 @@ from gossamer.base.intrinsics import is_interpreted, lent, load, prefetch_span, 
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
-from gossamer.datatypes.arena import charged_bytes
+from gossamer.datatypes.arena import VALUE_MAX_BYTES, charged_bytes
 from gossamer.datatypes.arrays import Array
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
@@ -40,6 +40,7 @@ from gossamer.datatypes.module_values import ModuleValue, inline_type
 from gossamer.datatypes.overflow import held_bytes
 from gossamer.datatypes.packed_table import (
     ACCESS_BYTES,
+    ARENA_FROM_BYTES,
     PackedTable,
     TableStatistics,
     all_keys,
@@ -71,6 +72,9 @@ from gossamer.keyspace.access import lfu_touched
 from gossamer.keyspace.average_ttl import ExpireSample
 from gossamer.keyspace.capture import Capture, KeyReceiver
 from gossamer.keyspace.change_guard import AWAITED_BYTES, FrozenValue
+from gossamer.keyspace.compression.compressor import MAX_BYTES
+from gossamer.keyspace.compression.entries import CompressedEntries, is_compressed, own_kind, own_length
+from gossamer.keyspace.compression.waiting import CREATED, PATCHED, REPLACED
 from gossamer.keyspace.entries import (
     TIMED_SET_MARK,
     decode_packed,
@@ -99,7 +103,7 @@ from gossamer.keyspace.prefetch import (
 from gossamer.keyspace.protected_keys import ProtectedKeys
 from gossamer.keyspace.slot_tables import SlotTables
 from gossamer.keyspace.state import ACCESS_LRU, KeyspaceState
-from gossamer.keyspace.stored_entry import object_bytes
+from gossamer.keyspace.stored_entry import StoredEntry, object_bytes
 from gossamer.keyspace.timed_hashes import TimedHashes
 from gossamer.resp.errors import WRONGTYPE
 from gossamer.resp.writer import ReplyWriter
@@ -141,6 +145,7 @@ class Database:
         self.packed_arrays: i64 = 0  # counted because arrays affect the snapshot's RDB version
         self.timed_hashes: TimedHashes = TimedHashes()  # hashes and sets with expiring elements
         self.protected: ProtectedKeys = ProtectedKeys()  # change it only after find_write() of the key
+        self.compressed: CompressedEntries = CompressedEntries()
         self.field_expiry: FieldExpiry = FieldExpiry(self)
         self.capture: Capture | None = None  # set while a forkless snapshot may still need these keys
 
@@ -270,7 +275,9 @@ class Database:
         if not self.find_read(key):
             return None
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer(key).value()
+            return (
+                self.found_expanded_string() if self.is_found_compressed() else self.found_buffer(key).value()
+            )
         return self.table.found_payload()
 
     def reply_found_string(self, key: bytes, reply: ReplyWriter, may_attach: bool) -> None:
@@ -279,6 +286,9 @@ class Database:
             self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
+            if self.is_found_compressed():
+                self.reply_expanded_string(reply, may_attach)
+                return
             buffer = self.found_buffer(key)
             if reply.accepts(buffer.length()):
                 reply.bulk(buffer.value())
@@ -290,6 +300,14 @@ class Database:
         else:
             table.write_found(reply.out)
         reply.end_bulk()
+
+    def reply_expanded_string(self, reply: ReplyWriter, may_attach: bool) -> None:
+        value = self.found_expanded_string()
+        if not may_attach or len(value) <= VALUE_MAX_BYTES:
+            reply.bulk(value)
+        elif reply.begin_bulk(len(value)):
+            reply.attach(value)
+            reply.end_bulk()
 
     def reply_found_or_null(self, key: bytes, reply: ReplyWriter) -> None:
         """Copy the string at the cursor into a reply; a value of another type gives null."""
@@ -308,7 +326,9 @@ class Database:
         if not self.find_write(key):
             return None
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer(key).value()
+            return (
+                self.found_expanded_string() if self.is_found_compressed() else self.found_buffer(key).value()
+            )
         return self.table.found_payload()
 
     def get_prefix_write(self, key: bytes, length: i64) -> bytes | None:
@@ -319,7 +339,7 @@ class Database:
         """The StringBuffer at the cursor, for an entry that is not a plain string; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
-        if self.table.at_meta & META_KIND == KIND_OBJECT:
+        if self.table.at_meta & (META_KIND | META_OBJECT) == KIND_OBJECT | META_OBJECT:
             held = self.table.found_object()
             if isinstance(held, StringBuffer):
                 return held
@@ -340,6 +360,8 @@ class Database:
             self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
+            if self.is_found_compressed() and own_kind(table) <= KIND_LAST_STRING:
+                return own_length(table)
             return self.found_buffer(key).length()
         return table.found_length()
 
@@ -348,6 +370,8 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
+            if self.is_found_compressed():
+                return self.found_expanded_string()[start : max(start, stop)]
             return self.found_buffer(key).cut(start, stop)
         return self.table.found_part(start, stop)
 
@@ -357,12 +381,10 @@ class Database:
             self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
+            if self.is_found_compressed():
+                return load(self.found_expanded_string(), at, width)
             return load(self.found_buffer(key).data, at, width)
-        if table.at_meta & META_ARENA:
-            return table.own_arena().number(table.found_reference(), at, width)
-        if table.at_meta & META_OBJECT:
-            return load(table.overflow.strings[table.found_reference()], at, width)
-        return load(table.buckets[table.at_bucket], table.at_payload + at, width)
+        return table.found_number(at, width)
 
     def found_string_view(self, key: bytes) -> tuple[bytes | bytearray, i64]:
         """A buffer that contains the string at the cursor, and the string's offset in it; raises WRONGTYPE.
@@ -383,7 +405,7 @@ class Database:
             self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer(key).data
+            return self.found_expanded_string() if self.is_found_compressed() else self.found_buffer(key).data
         if table.at_meta & META_OBJECT and not self.state.has_child:
             return table.overflow.strings[table.found_reference()]
         return table.found_payload()
@@ -393,6 +415,8 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
+            if self.is_found_compressed():
+                return self.found_expanded_string()
             self.found_buffer(key)
             return None
         return self.table.found_payload()
@@ -478,6 +502,8 @@ class Database:
             expire_ms = table.at_expire
         self.keep_access()
         self.discard_found_value()
+        if len(value) >= self.state.compressed_min_bytes:
+            kind, value = self.compressed_now(key, kind, value, expire_ms, REPLACED)
         table.replace_found(kind, value, expire_ms)
 
     def make_found_raw(self, key: bytes) -> None:
@@ -485,8 +511,11 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
-        if table.at_meta & (META_KIND | META_OVERFLOW) < KIND_STRING_RAW:
-            self.replace_found_string(key, KIND_STRING_RAW, table.found_payload(), table.at_expire)
+        is_short: bool = table.at_meta & (META_KIND | META_OVERFLOW) < KIND_STRING_RAW
+        if self.is_found_compressed():
+            is_short = own_kind(table) < KIND_STRING_RAW and own_length(table) < ARENA_FROM_BYTES
+        if is_short:
+            self.replace_found_string(key, KIND_STRING_RAW, self.found_payload(), table.at_expire)
             table.find(key)
 
     def append_found(self, key: bytes, tail: bytes) -> i64:
@@ -494,6 +523,8 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
+        if self.is_found_compressed():
+            self.expand_found_string()
         if table.at_meta & META_KIND <= KIND_LAST_STRING:
             size: i64 = table.found_length() + i64(len(tail))
             is_repeated: bool = table.at_meta & META_KIND == KIND_STRING_RAW
@@ -501,6 +532,7 @@ class Database:
                 if table.at_meta & META_ARENA:
                     self.keep_access()
                     table.append_found_in_arena(KIND_STRING_RAW, tail)
+                    self.record_patch(key, size)
                 else:
                     value = table.found_payload() + tail
                     self.replace_found_string(key, KIND_STRING_RAW, value, table.at_expire)
@@ -508,12 +540,15 @@ class Database:
         buffer = self.buffer_found(key)
         buffer.append(tail)
         self.account(buffer)
+        self.record_patch(key, buffer.size)
         return buffer.size
 
     def overwrite_found(self, key: bytes, offset: i64, piece: bytes) -> i64:
         """Write `piece` at `offset` of the string at the cursor and return its new length. Raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
+        if self.is_found_compressed():
+            self.expand_found_string()
         size: i64 = self.found_string_length(key)
         end: i64 = offset + i64(len(piece))
         table = self.table
@@ -521,6 +556,7 @@ class Database:
             self.overwrite_found_payload(offset, piece)
             self.keep_access()
             table.set_found_head(KIND_STRING_RAW | table.at_meta & META_ARENA, table.at_expire)
+            self.record_patch(key, size)
             return size
         if max(size, end) < BUFFER_MIN_BYTES and table.at_meta & META_KIND <= KIND_LAST_STRING:
             value = overwritten(self.table.found_payload(), offset, piece)
@@ -529,7 +565,8 @@ class Database:
         buffer = self.buffer_found(key)
         buffer.overwrite(offset, piece)
         self.account(buffer)
-        return buffer.length()
+        self.record_patch(key, buffer.size)
+        return buffer.size
 
     def buffer_found(self, key: bytes) -> StringBuffer:
         """The string at the cursor as a StringBuffer, converting it if necessary."""
@@ -550,7 +587,12 @@ class Database:
 
         After True, `value` is outdated and must not be used.
         """
-        if value.table is not None or value.ref >= 0 or self.table.at_key is not key:
+        if (
+            value.table is not None
+            or value.ref >= 0
+            or self.table.at_key is not key
+            or self.is_found_compressed()
+        ):
             return False
         position = value.overwrite_position(field, text)
         if position < 0:
@@ -558,10 +600,12 @@ class Database:
         entry = self.state.scratch
         entry.truncate(0)
         listpack.write_element(entry, text)
+        size: i64 = len(value.pairs)
         value.pairs = listpack.EMPTY  # a second reference would force a copy
         self.overwrite_found_payload(position, entry.getvalue())
         self.keep_access()
         self.table.set_found_head(self.table.at_meta, self.table.at_expire)
+        self.record_patch(key, size)
         return True
 
     def store_with_expire(self, key: bytes, value: Value, expire_ms: i64) -> None:
@@ -582,7 +626,7 @@ class Database:
         if key_exists:
             if expire_ms == KEEP_EXPIRE:
                 expire_ms = table.at_expire
-            if value.ref >= 0 and table.at_meta & META_KIND == KIND_OBJECT and table.found_object() is value:
+            if value.ref >= 0 and table.at_meta & META_OBJECT and table.found_object() is value:
                 self.account(value)
                 table.set_found_expire(expire_ms)
                 return
@@ -642,7 +686,7 @@ class Database:
         assert key_exists
         table = self.table
         state = self.state
-        kind: i64 = table.at_meta & META_KIND
+        kind: i64 = self.found_kind()
         expire_ms: i64 = table.at_expire
         access: i64 = table.at_extra
         held: Value | None = None
@@ -652,11 +696,11 @@ class Database:
             assert isinstance(found, Value)
             held = found.copy() if keep else found
         elif kind == KIND_HASH_TIMED or kind == KIND_ARRAY_PACKED:
-            held = decode_packed(kind, table.found_payload(), state)
+            held = decode_packed(kind, self.found_payload(), state)
         elif kind == KIND_MODULE_INLINE and keep:
-            held = decode_packed(kind, table.found_payload(), state).copy()  # the copy may omit some parts
+            held = decode_packed(kind, self.found_payload(), state).copy()  # the copy may omit some parts
         else:
-            payload = table.found_payload()
+            payload = self.found_payload()
             compat = state.limits.compat
             if compat.embeds_key_in_value and (kind == KIND_STRING or kind == KIND_STRING_EMBSTR):
                 if string_encoding(payload, kind, embstr_max_bytes(compat, key, expire_ms != 0)) == b"raw":
@@ -682,7 +726,8 @@ class Database:
     # -- while a snapshot or a slot export copies keys (change_guard.py) ----------------------------------
 
     def begin_capture(self, receiver: KeyReceiver) -> Capture:
-        capture = Capture(self.index, self.table, self.by_slot, self.protected, self.state, receiver)
+        entry = StoredEntry(self.state, self.protected, self.compressed)
+        capture = Capture(self.index, self.table, self.by_slot, entry, receiver)
         self.capture = capture
         return capture
 
@@ -792,19 +837,19 @@ class Database:
         """The OBJECT ENCODING of a live key."""
         if not self.find(key):
             return None
-        kind: i64 = self.table.at_meta & META_KIND
+        kind: i64 = self.found_kind()
         if kind == KIND_OBJECT:
             held = self.table.found_object()
             assert isinstance(held, Value)
             return held.encoding()
         if kind > KIND_ZSET_COMPACT:
-            return decode_packed(kind, self.table.found_payload(), self.state).encoding()
+            return decode_packed(kind, self.found_payload(), self.state).encoding()
         if kind > KIND_LAST_STRING:  # a listpack or intset, whose content does not affect the answer
             return decode_packed(kind, listpack.EMPTY, self.state).encoding()
         longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire(key) != 0)
-        if self.table.found_length() > max(longest, i64(INTEGER_PREFIX_BYTES)):
+        if self.found_string_length(key) > max(longest, i64(INTEGER_PREFIX_BYTES)):
             return b"raw"
-        return string_encoding(self.table.found_payload(), kind, longest)
+        return string_encoding(self.found_payload(), kind, longest)
 
     # -- the tables ---------------------------------------------------------------------------------------------
 
@@ -858,14 +903,20 @@ class Database:
             self.check_cursor(key)
         if self.table.at_meta & META_KIND <= KIND_LAST_STRING:
             return self.table.found_payload()
+        if self.is_found_compressed() and own_kind(self.table) <= KIND_LAST_STRING:
+            return self.found_payload()
         value = self.found_collection()
         return value.value() if isinstance(value, StringBuffer) else value
 
     def found_collection(self) -> Value:
-        """The value at the cursor, which is not a plain string."""
+        """The value at the cursor, which is not a plain string. A compressed string raises WRONGTYPE."""
         table = self.table
         kind: i64 = table.at_meta & META_KIND
         if kind == KIND_OBJECT:
+            if self.is_found_compressed():
+                if own_kind(table) <= KIND_LAST_STRING:
+                    raise CommandError(WRONGTYPE)
+                return decode_packed(own_kind(table), self.found_payload(), self.state)
             held = table.found_object()
             assert isinstance(held, Value)
             return held.unpacked() if isinstance(held, PackedStream) else held
@@ -878,11 +929,11 @@ class Database:
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
-        kind: i64 = table.at_meta & META_KIND
+        kind: i64 = self.found_kind()
         if kind == KIND_STREAM_PACKED:
-            if table.at_meta & META_OBJECT:
+            if table.at_meta & (META_KIND | META_OBJECT) == KIND_STREAM_PACKED | META_OBJECT:
                 return split_stream(lent(table.overflow.strings[table.found_reference()])).opened(False)
-            return split_stream(table.found_payload()).opened(False)
+            return split_stream(self.found_payload()).opened(False)
         held = table.found_object() if kind == KIND_OBJECT else None
         if isinstance(held, PackedStream):
             return held.opened(self.state.has_child)
@@ -892,7 +943,7 @@ class Database:
         """The TYPE of the entry at the cursor."""
         if is_interpreted():
             self.check_cursor(key)
-        kind: i64 = self.table.at_meta & META_KIND
+        kind: i64 = self.found_kind()
         if kind <= KIND_LAST_STRING:
             return b"string"
         if kind == KIND_OBJECT:
@@ -900,8 +951,8 @@ class Database:
             assert isinstance(held, Value)
             return held.type_name()
         if kind == KIND_MODULE_INLINE:
-            return inline_type(self.table.found_part(0, 1)).name
-        if kind == KIND_HASH_TIMED and self.table.found_part(0, DIRECTORY_SLOT_BYTES) == TIMED_SET_MARK:
+            return inline_type(self.found_prefix(1)).name
+        if kind == KIND_HASH_TIMED and self.found_prefix(DIRECTORY_SLOT_BYTES) == TIMED_SET_MARK:
             return b"set"
         return packed_type_name(kind)
 
@@ -973,7 +1024,7 @@ class Database:
         self.table.new_extra = self.new_access(key, value)
         if isinstance(value, bytes):
             self.discard_found_value()
-            self.table.replace_found(KIND_STRING, value, expire_ms)
+            self.replace_found_payload(key, KIND_STRING, value, expire_ms)
         else:
             self.replace_found_value(key, value, expire_ms)
         if state.notify_mask & NOTIFY_NEW:
@@ -987,7 +1038,14 @@ class Database:
     def insert_payload(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
         """Insert a string or a packed value, for a key that a look-up has just missed."""
         self.mark_used()
+        if len(payload) >= self.state.compressed_min_bytes:
+            kind, payload = self.compressed_now(key, kind, payload, expire_ms, CREATED)
         self.table.insert(key, kind, payload, expire_ms)
+
+    def replace_found_payload(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
+        if len(payload) >= self.state.compressed_min_bytes:
+            kind, payload = self.compressed_now(key, kind, payload, expire_ms, REPLACED)
+        self.table.replace_found(kind, payload, expire_ms)
 
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Insert a value that is not yet held, for a key that a look-up has just missed."""
@@ -1009,6 +1067,7 @@ class Database:
         value = self.stored_form(value)
         if isinstance(value, PackedStream) and self.overwrite_found_stream(value):
             self.table.set_found_head(self.table.at_meta, expire_ms)
+            self.record_patch(key, self.table.found_length())
             return
         kind, packed = self.encoded(value)
         if kind == KIND_OBJECT and value.ref >= 0:  # a stream that stays an object
@@ -1022,7 +1081,7 @@ class Database:
         if kind == KIND_OBJECT:
             self.record_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
         else:
-            self.table.replace_found(kind, packed, expire_ms)
+            self.replace_found_payload(key, kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED and same_kind and isinstance(value, TimedValue):
                 # This touches the schedule only if a field now expires earlier than before.
                 self.timed_hashes.schedule(key, value)
@@ -1056,6 +1115,8 @@ class Database:
         growth: i64 = now_bytes - value.accounted
         self.values_bytes += growth
         value.accounted = now_bytes
+        if self.state.compressor is not None and isinstance(value, List):
+            self.account_saving(value, value.saved_bytes())
         if growth >= LARGE_BYTES:
             self.state.lazyfree.make_room(growth)
 
@@ -1066,6 +1127,8 @@ class Database:
         self.values_bytes += value.accounted
         if value.accounted >= LARGE_BYTES:
             self.state.lazyfree.make_room(value.accounted)
+        if isinstance(value, List):
+            self.account_saving(value, value.saved_bytes())
         if isinstance(value, Stream):
             self.held_streams += 1
             self.stream_objects.add(value)
@@ -1089,6 +1152,8 @@ class Database:
             self.held_arrays -= 1
         if isinstance(value, ModuleValue):
             self.held_module_values -= 1
+        if isinstance(value, List):
+            self.account_saving(value, 0)
         self.values_bytes -= value.accounted
         value.ref = -1
         value.accounted = 0
@@ -1099,11 +1164,131 @@ class Database:
         assert isinstance(value, Value)
         return value.accounted
 
+    # -- compression (compression/) -----------------------------------------------------------------------------
+
+    def is_found_compressed(self) -> bool:
+        return self.compressed.count > 0 and is_compressed(self.table)
+
+    def found_kind(self) -> i64:
+        """The kind that the entry at the cursor has without compression."""
+        return own_kind(self.table) if self.is_found_compressed() else self.table.at_meta & META_KIND
+
+    def found_payload(self) -> bytes:
+        """The string or packed value at the cursor, decompressed."""
+        if not self.is_found_compressed():
+            return self.table.found_payload()
+        assert self.state.compressor is not None
+        return self.compressed.read(self.table, self.state.compressor.cache)
+
+    def found_prefix(self, length: i64) -> bytes:
+        return (
+            self.found_payload()[:length] if self.is_found_compressed() else self.table.found_part(0, length)
+        )
+
+    def found_expanded_string(self) -> bytes:
+        """The compressed string at the cursor; raises WRONGTYPE."""
+        if own_kind(self.table) > KIND_LAST_STRING:
+            raise CommandError(WRONGTYPE)
+        return self.found_payload()
+
+    def expand_found_string(self) -> None:
+        """Store the compressed string at the cursor uncompressed, for a change in place; raises WRONGTYPE."""
+        self.set_found_form(own_kind(self.table), self.found_expanded_string(), None)
+
+    def waits(self, key: bytes, size: i64, expire_ms: i64, how: i64, payload: bytes) -> bool:
+        """Decide whether a value that was just written stays uncompressed for now. `payload` may be left empty."""
+        compressor = self.state.compressor
+        assert compressor is not None
+        if size > MAX_BYTES:
+            return True
+        if compressor.is_eager:
+            return False
+        lists = self.compressed.waiting
+        ttl_ms: i64 = expire_ms - self.state.now_ms if expire_ms != 0 else i64(0)
+        if not lists.contains(key):
+            if not compressor.waiting.has_room(size, how, ttl_ms):
+                return False
+            if compressor.looks_random(payload):
+                return True
+        compressor.waiting.wait(lists, key, size, how, ttl_ms)
+        return True
+
+    def compressed_now(
+        self, key: bytes, kind: i64, payload: bytes, expire_ms: i64, how: i64
+    ) -> tuple[i64, bytes]:
+        """The kind and the payload to store for a value that is being written."""
+        compressor = self.state.compressor
+        assert compressor is not None
+        frame = (
+            None if self.waits(key, len(payload), expire_ms, how, payload) else compressor.compress(payload)
+        )
+        if frame is None:
+            return kind, payload
+        return KIND_OBJECT, self.compressed.add(kind, len(payload), frame, compressor.codec)
+
+    def record_patch(self, key: bytes, size: i64) -> None:
+        """The value at the cursor was changed in place, and now has this size."""
+        if size >= self.state.compressed_min_bytes:
+            if not self.waits(key, size, self.table.at_expire, PATCHED, b""):
+                self.compress_found(key)
+
+    def compress_found(self, key: bytes) -> None:
+        """Compress the value at the cursor, if the settings ask for that and it shrinks."""
+        table = self.table
+        state = self.state
+        compressor = state.compressor
+        kind: i64 = table.at_meta & META_KIND
+        held = table.found_object() if kind == KIND_OBJECT and table.at_meta & META_OBJECT else None
+        if compressor is None or (kind == KIND_OBJECT and not isinstance(held, StringBuffer)):
+            return
+        size: i64 = held.size if isinstance(held, StringBuffer) else table.found_length()
+        if not state.compressed_min_bytes <= size <= MAX_BYTES:
+            return
+        if key in state.guard.frozen:  # its copy is recognized by the stored object
+            compressor.wants_pass = True
+            return
+        payload = held.value() if isinstance(held, StringBuffer) else table.found_payload()
+        frame = compressor.compress(payload)
+        if frame is not None:
+            self.set_found_form(i64(KIND_STRING_RAW) if kind == KIND_OBJECT else kind, payload, frame)
+
+    def set_found_form(self, kind: i64, payload: bytes, frame: bytes | None) -> None:
+        """Store the unchanged value at the cursor as a frame of the current codec, or else uncompressed."""
+        table = self.table
+        compressor = self.state.compressor
+        assert compressor is not None
+        if self.is_found_compressed():
+            self.release_found_frame()
+        elif table.at_meta & META_KIND == KIND_OBJECT:
+            self.forget_found_value()
+        if frame is not None:
+            payload = self.compressed.add(kind, len(payload), frame, compressor.codec)
+            kind = KIND_OBJECT
+        table.new_extra = table.at_extra
+        table.replace_found(kind, payload, table.at_expire)
+
+    def release_found_frame(self) -> i64:
+        """Stop counting the compressed entry at the cursor, and return its own kind."""
+        assert self.state.compressor is not None
+        self.compressed.release(self.table, self.state.compressor.cache)
+        return own_kind(self.table)
+
+    def account_saving(self, value: List, saved_bytes: i64) -> None:
+        self.compressed.saved_bytes += saved_bytes - value.accounted_saving
+        value.accounted_saving = saved_bytes
+
+    def forget_compressed(self) -> None:
+        """The keys are gone. A snapshot that has adopted them keeps the old CompressedEntries."""
+        compressor = self.state.compressor
+        if compressor is not None:
+            compressor.waiting.clear(self.compressed.waiting, self.state.lazyfree)
+            self.compressed = CompressedEntries()
+
     # -- removing -----------------------------------------------------------------------------------------------
 
     def remove_found(self) -> None:
         """Remove the entry at the cursor."""
-        if self.table.at_meta & META_KIND == KIND_OBJECT:
+        if self.table.at_meta & META_KIND == KIND_OBJECT and not self.is_found_compressed():
             self.forget_found_value()
         else:
             self.discard_found_value()
@@ -1134,6 +1319,8 @@ class Database:
     def discard_found_value(self) -> None:
         """Release the value at the cursor, whose entry is about to be removed or replaced."""
         kind: i64 = self.table.at_meta & META_KIND
+        if kind == KIND_OBJECT and self.is_found_compressed():
+            kind = self.release_found_frame()
         if kind != KIND_OBJECT:
             if kind == KIND_HASH_TIMED:
                 self.timed_hashes.forget(self.table.found_key())
@@ -1198,6 +1385,7 @@ class Database:
         if self.protected.count() > 0:
             self.state.lazyfree.free_later(self.protected)
         self.protected = ProtectedKeys()
+        self.forget_compressed()
         self.expire_sample.invalidate()
 
     def reserve(self, keys: i64) -> None:

@@ -57,6 +57,7 @@ class Keyspace:
     def retire(self, survivor: "Keyspace") -> None:
         """Break the reference cycles of a temporary keyspace that is empty and will not be used again."""
         for database in self.databases:
+            database.forget_compressed()
             database.field_expiry = survivor.databases[0].field_expiry
 
     def delete_slots(self, slots: list[int]) -> None:
@@ -129,4 +130,5 @@ def exchange_tables(a: Database, b: Database) -> None:
     a.held_module_values, b.held_module_values = b.held_module_values, a.held_module_values
     a.held_arrays, b.held_arrays = b.held_arrays, a.held_arrays
     a.protected, b.protected = b.protected, a.protected
+    a.compressed, b.compressed = b.compressed, a.compressed
     a.packed_arrays, b.packed_arrays = b.packed_arrays, a.packed_arrays

@@ -138,8 +138,10 @@ class Prefetcher:
                 if kind > KIND_LAST_STRING and overflow.length(numbers[i]) <= WHOLE_MAX_BYTES:
                     prefetch_span(overflow.strings[numbers[i]], 0, WHOLE_MAX_BYTES)
             elif requests is not None:
-                self.owners[len(values)] = i
-                values.append(overflow.objects[numbers[i]])
+                held = overflow.objects[numbers[i]]
+                if isinstance(held, Value):  # and not a compressed value
+                    self.owners[len(values)] = i
+                    values.append(held)
         if requests is None:
             return
         for step in range(i64(PREFETCH_STEPS)):

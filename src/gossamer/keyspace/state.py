@@ -14,7 +14,9 @@ from gossamer.base.compat import Compat
 from gossamer.base.lazy import AwaitsLibrary, awaits_no_library
 from gossamer.base.limits import POLICY_LFU, POLICY_WEIGHTED, Limits
 from gossamer.base.rng import Random64
+from gossamer.datatypes.packed_table import NEVER
 from gossamer.keyspace.change_guard import ChangeGuard
+from gossamer.keyspace.compression.compressor import Compressor
 from gossamer.keyspace.events import NOTIFY_SUBKEYS, KeyspaceListener
 from gossamer.keyspace.lazyfree import LazyFree
 from gossamer.keyspace.prefetch import Prefetcher
@@ -58,6 +60,8 @@ class KeyspaceState:
         self.hidden_slots: frozenset[int] = frozenset()  # slots being imported, still owned by another node
         self.lazyfree: LazyFree = LazyFree()
         self.guard: ChangeGuard = ChangeGuard(self.lazyfree)
+        self.compressor: Compressor | None = None
+        self.compressed_min_bytes: i64 = NEVER  # a shorter value is stored as it is
         # Gives a library's vector room without copying it; see Heap.reserve() in server/process/heap.py.
         self.reserve_vector: Callable[[int, int, int, int], None] | None = None
         self.awaits_library: AwaitsLibrary = awaits_no_library

@@ -15,7 +15,16 @@ from gossamer.datatypes.buckets import (
 from gossamer.datatypes.packed_table import BUCKET_TYPICAL_BYTES, PackedTable
 from gossamer.datatypes.stream_packing import PackedStream
 from gossamer.datatypes.strings import StringBuffer
-from gossamer.datatypes.value import KIND_HASH_COMPACT, KIND_LAST_STRING, KIND_OBJECT, KIND_STRING, Value
+from gossamer.datatypes.value import (
+    KIND_HASH_COMPACT,
+    KIND_LAST_STRING,
+    KIND_MODULE_INLINE,
+    KIND_OBJECT,
+    KIND_STREAM_PACKED,
+    KIND_STRING,
+    Value,
+)
+from gossamer.keyspace.compression.entries import CompressedEntries, is_compressed, own_kind
 from gossamer.keyspace.entries import decode_packed
 from gossamer.keyspace.protected_keys import ProtectedKeys
 from gossamer.keyspace.state import KeyspaceState
@@ -26,8 +35,10 @@ class StoredEntry:
     `value`. Any other kind: `payload` is a listpack or an intset.
     """
 
-    def __init__(self, state: KeyspaceState, protected: ProtectedKeys) -> None:
+    def __init__(self, state: KeyspaceState, protected: ProtectedKeys, compressed: CompressedEntries) -> None:
         self.protected: ProtectedKeys = protected  # of the entry's database
+        self.compressed: CompressedEntries = compressed  # likewise
+        self.needs_all_values: bool = True  # if not, only streams and modules' values are decompressed
         self.state: KeyspaceState = state
         self.key: bytes = b""
         self.kind: i64 = KIND_STRING
@@ -49,6 +60,9 @@ class StoredEntry:
         self.read_attributes(table)
         kind: i64 = table.at_meta & META_KIND
         if kind == KIND_OBJECT:
+            if is_compressed(table):
+                self.read_compressed(table)
+                return
             held = table.found_object()
             if isinstance(held, StringBuffer):
                 self.kind = KIND_STRING
@@ -57,12 +71,23 @@ class StoredEntry:
             assert isinstance(held, Value)
             self.value = held.unpacked() if isinstance(held, PackedStream) else held
             self.kind = KIND_OBJECT
-        elif kind >= KIND_HASH_COMPACT:
-            self.value = decode_packed(kind, table.found_payload(), self.state)
+        else:
+            self.set_payload(kind, table.found_payload())
+
+    def read_compressed(self, table: PackedTable) -> None:
+        kind: i64 = own_kind(table)
+        if self.needs_all_values or kind == KIND_STREAM_PACKED or kind == KIND_MODULE_INLINE:
+            self.set_payload(kind, self.compressed.decompress(table))
+        else:
+            self.set_payload(KIND_STRING, b"")
+
+    def set_payload(self, kind: i64, payload: bytes) -> None:
+        if kind >= KIND_HASH_COMPACT:
+            self.value = decode_packed(kind, payload, self.state)
             self.kind = KIND_OBJECT
         else:
             self.kind = i64(KIND_STRING) if kind <= KIND_LAST_STRING else kind
-            self.payload = table.found_payload()
+            self.payload = payload
 
     def read_by_reference(self, table: PackedTable) -> None:
         """read() without a copy, for an entry that has `object_bytes`. `value` may be a StringBuffer."""
@@ -93,8 +118,7 @@ def object_bytes(table: PackedTable) -> i64:
     if kind != KIND_OBJECT:
         return table.found_length() if kind <= KIND_LAST_STRING else i64(0)
     held = table.found_object()
-    assert isinstance(held, Value)
-    return i64(0) if isinstance(held, PackedStream) else held.accounted
+    return held.accounted if isinstance(held, Value) and not isinstance(held, PackedStream) else i64(0)
 
 
 def prefetch_ahead(table: PackedTable, index: i64) -> None:

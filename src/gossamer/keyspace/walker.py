@@ -21,7 +21,7 @@ class Walker(StoredEntry):
     """Iterates over a database: next() fills the attributes from the next entry, or returns False at the end."""
 
     def __init__(self, database: Database) -> None:
-        super().__init__(database.state, database.protected)
+        super().__init__(database.state, database.protected, database.compressed)
         self.tables: list[PackedTable] = database.tables()  # remaining tables, the next one last
         self.bucket: i64 = -1
         self.slot: i64 = 0

@@ -118,6 +118,7 @@ class SnapshotContent:
             return True
         for database in self.keyspace.databases:
             walker = Walker(database)
+            walker.needs_all_values = False
             while walker.next():
                 value = walker.value
                 if isinstance(value, Stream) and has_history(value):

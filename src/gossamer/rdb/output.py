@@ -143,15 +143,19 @@ class Output:
             if compressor is not None:
                 compressed = compressor.compress(data, start, end)
                 if compressed is not None:
-                    self.writer.append(u8(0xC3))
-                    self.length(len(compressed))
-                    self.length(size)
-                    self.writer.write(compressed)
+                    self.lzf_string(compressed, size)
                     return
         elif 0 < size < 12 and self._integer(data, start, end):
             return
         self.length(size)
         write_span(self.writer, data, start, end)
+
+    def lzf_string(self, compressed: bytes, size: i64) -> None:
+        """A string of that size, which is compressed already."""
+        self.writer.append(u8(0xC3))
+        self.length(len(compressed))
+        self.length(size)
+        self.writer.write(compressed)
 
     def _integer(self, data: bytes, position: i64, end: i64) -> bool:
         """Write a range as a 32-bit integer if it is the canonical text of one."""

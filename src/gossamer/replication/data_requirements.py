@@ -43,6 +43,7 @@ def first_required(content: SnapshotContent, missing: list[bytes]) -> bytes:
         return required
     for database in content.keyspace.databases:
         walker = Walker(database)
+        walker.needs_all_values = False
         while walker.next():
             if walker.value is not None:
                 required = required_by_value(walker.value, missing)

@@ -18,6 +18,7 @@ from gossamer.engine.observation.info_values import (
     human_bytes,
     ratio,
 )
+from gossamer.keyspace.compression.background import Compression
 from gossamer.server.network.listener import Listener, describe_listeners
 from gossamer.system.kind import system_name
 from gossamer.system.resources import processor_times, resident_bytes, system_memory_bytes
@@ -125,6 +126,8 @@ class ProcessInfo:
         info_fields[b"mem_fragmentation_ratio"] = ratio(resident, used)
         info_fields[b"mem_fragmentation_bytes"] = resident - used
         info_fields[b"mem_clients_normal"] = clients
+        if memory.engine.compression is not None:
+            add_compression(info_fields, memory.engine.compression, used)
 
     def add_processor_time(self, info_fields: InfoFields) -> None:
         system_s, user_s, children_system_s, children_user_s = processor_times()
@@ -132,3 +135,19 @@ class ProcessInfo:
         info_fields[b"used_cpu_user"] = info_fields[b"used_cpu_user_main_thread"] = fixed(user_s, 6)
         info_fields[b"used_cpu_sys_children"] = fixed(children_system_s, 6)
         info_fields[b"used_cpu_user_children"] = fixed(children_user_s, 6)
+
+
+def add_compression(info_fields: InfoFields, compression: Compression, used: int) -> None:
+    compressor = compression.compressor
+    uncompressed = used + int(compression.saved_bytes())
+    dictionaries = compressor.dictionaries
+    info_fields[b"value_compression"] = b"yes" if compressor.is_on else b"no"
+    info_fields[b"used_memory_uncompressed"] = uncompressed
+    info_fields[b"used_memory_uncompressed_human"] = human_bytes(uncompressed)
+    info_fields[b"compressed_keys"] = sum([int(db.compressed.count) for db in compression.keyspace.databases])
+    info_fields[b"compression_dictionaries"] = 0 if dictionaries is None else len(dictionaries.trained)
+    info_fields[b"compression_pending_bytes"] = (
+        compressor.waiting.ordinary_bytes + compressor.waiting.busy_bytes
+    )
+    info_fields[b"compression_cache_bytes"] = compressor.cache.used_bytes
+    info_fields[b"compression_in_progress"] = int(compression.is_converting())

@@ -11,6 +11,7 @@ from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
 from gossamer.base.errors import ServerEnds
+from gossamer.base.processes import Background
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
 from gossamer.config.file import rewrite
@@ -94,6 +95,9 @@ class ServerEngineHooks(EngineHooks):
         if server.cluster is not None:
             server.cluster.before_flush()
         server.replication.write_and_replicate()
+
+    def new_background(self) -> Background | None:
+        return self.server.host.new_background()
 
     def free_memory(self) -> bool:
         return self.server.free_memory()
@@ -271,7 +275,7 @@ class Server:
     # -- memory -------------------------------------------------------------------------------------------
 
     def free_memory(self) -> bool:
-        """Evict until `maxmemory` is met; False if that is impossible. A replica leaves that to its primary."""
+        """Compress and evict until `maxmemory` is met; False if impossible. A replica leaves that to its primary."""
         engine = self.engine
         if engine.is_replica and (self.config.settings.replica_ignore_maxmemory or engine.reply_hold.is_on):
             return True
@@ -281,6 +285,15 @@ class Server:
         if used > self.engine.limits.maxmemory_bytes and self.engine.scripts.running is None:
             if self.memory.free_scripts_garbage():
                 used = self.memory.counted_for_eviction_bytes()
+        compression = engine.compression
+        limit: i64 = engine.limits.maxmemory_bytes
+        if compression is None or used <= limit or limit == 0:
+            return self.evict(used)
+        if self.evict(compression.make_room(used, self.clock, False)):
+            return True
+        return compression.make_room(self.memory.counted_for_eviction_bytes(), self.clock, True) <= limit
+
+    def evict(self, used: i64) -> bool:
         if used <= self.engine.limits.maxmemory_bytes or self.engine.logs.latency.threshold_ms == 0:
             return self.evictor.perform(used, self.clock)
         started_us: i64 = self.clock.now_us()

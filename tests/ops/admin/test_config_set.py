@@ -244,8 +244,9 @@ def test_turning_persistence_off_is_announced(stack):
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_directive_without_effect_gets_a_warning_unless_it_has_its_default(stack, kind):
     server = filled(stack, "noeviction", kind)
-    for depth in (1, 0):
-        status, result = document(server, "list-compress-depth", depth, "hz", 20, "--yes")
-        assert status == 0 and do(server, "CONFIG GET list-compress-depth")[1] == b"%d" % depth
-        expected = [True] if depth and kind == "gossamer" else []
-        assert ["list-compress-depth" in each for each in result["warnings"]] == expected
+    name = "active-defrag-threshold-lower"
+    for percent in (20, 10):
+        status, result = document(server, name, percent, "hz", 20, "--yes")
+        assert status == 0 and do(server, f"CONFIG GET {name}")[1] == b"%d" % percent
+        expected = [True] if percent != 10 and kind == "gossamer" else []
+        assert [name in each for each in result["warnings"]] == expected

@@ -71,9 +71,12 @@ def command_name(case):
 class Run:
     """One seed. `accepted` collects the commands that ran without an error while the snapshot was capturing."""
 
-    def __init__(self, seed, key_cases):
+    def __init__(self, seed, key_cases, compresses=False):
         self.rng = random.Random(seed)
         self.machine = Machine(by_slot=seed % 2 == 1, maxmemory_policy="allkeys-lru")
+        self.compresses = compresses
+        if compresses:
+            self.machine.do("CONFIG", "SET", "value-compression", "yes", "debug-compress-at-once", "yes")
         self.machine.engine.backends.migration_targets = Targets()
         self.machine.client.client.deny_blocking = True
         self.constants = CONSTANTS | {"$target": 1}
@@ -185,6 +188,19 @@ class Run:
             if self.rng.random() < 0.02:
                 self.machine.step()
 
+    def convert(self):
+        """Expand every value and compress it again, while the snapshot advances."""
+        machine = self.machine
+        compression = machine.engine.compression
+        for setting in ("no", "yes"):
+            machine.do("CONFIG", "SET", "value-compression", setting)
+            compression.start_wanted_pass()
+            while compression.current_pass.is_running:
+                compression.current_pass.step()
+                if self.rng.random() < 0.002:
+                    machine.step()
+            assert (machine.engine.keyspace.databases[0].compressed.count > 0) == (setting == "yes")
+
     # -- the run ------------------------------------------------------------------------------------------
 
     def run_case(self, case):
@@ -211,7 +227,7 @@ class Run:
             self.grow_and_shrink,
             self.swap_and_flush,
         )
-        for event in (*others, self.load_more, self.defragment):
+        for event in (*others, self.load_more, self.defragment, *[self.convert] * self.compresses):
             events.insert(rng.randint(0, len(events) // 2), event)
         for event in events:
             event()

@@ -18,6 +18,8 @@ from gossamer.engine.dispatch.shared_changes import SETTING, USER
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_log import NEVER
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY
+from gossamer.keyspace.compression.background import Compression
+from gossamer.keyspace.compression.dictionaries import zstd_library
 
 HELP: Final = (
     b"CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -209,12 +211,15 @@ class EngineSettings:
             self.apply_name()
         config.on_change("tracking-table-max-keys", self.engine.tracking.limit)
         config.on_change("import-mode", self.apply_import_mode)
+        for name in ("value-compression", "list-compress-depth", "debug-compress-at-once"):
+            config.on_change(name, self.apply_compression)
         self.engine.update_expiry()
         self.apply_thresholds()
         self.apply_events()
         self.apply_latency_tracking()
         self.engine.state.apply_policy()
         self.apply_memory_limit()
+        self.apply_compression()
         self.apply_password()
         self.apply_acl()
 
@@ -237,6 +242,18 @@ class EngineSettings:
         )
         engine.logs.latency.threshold_ms = latency_ms
         engine.state.stopwatch = engine.clock if latency_ms > 0 else None
+
+    def apply_compression(self) -> None:
+        engine = self.engine
+        settings = self.config.settings
+        if engine.compression is None:
+            if not settings.value_compression and settings.list_compress_depth == 0:
+                return
+            if settings.value_compression:
+                zstd_library()  # so that a refusal leaves nothing behind
+            engine.compression = Compression(engine.keyspace, engine.backends.hooks.new_background())
+        engine.compression.compressor.is_eager = settings.debug_compress_at_once
+        engine.compression.configure(settings.value_compression, settings.list_compress_depth)
 
     def apply_import_mode(self) -> None:
         if self.engine.server_flags.bits & SERVER_LOADING:

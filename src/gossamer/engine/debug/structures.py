@@ -64,11 +64,11 @@ def describe_object(client: Caller, argv: list[bytes]) -> None:
         counter = frequency_of(field, client.state)
         words.append(f"lfu_freq:{counter} lfu_access_time_minutes:{field >> 8}")
     if encoding == b"quicklist" and isinstance(value, List):
-        words.append(quicklist_words(value, fast))
+        words.append(quicklist_words(value, client.engine.config.settings.list_compress_depth, fast))
     client.reply.simple(" ".join(words).encode())
 
 
-def quicklist_words(value: List, fast: bool) -> str:
+def quicklist_words(value: List, depth: int, fast: bool) -> str:
     """The ql_* fields that describe a list's nodes."""
     quicklist = value.quicklist
     if quicklist is None:
@@ -79,7 +79,7 @@ def quicklist_words(value: List, fast: bool) -> str:
             size += int(node.size)
     limits = value.limits
     text = f"ql_nodes:{nodes} ql_avg_node:{int(value.length()) / max(1, nodes):.2f} "
-    text += f"ql_listpack_max:{limits.list_max_listpack_size} ql_compressed:0"
+    text += f"ql_listpack_max:{limits.list_max_listpack_size} ql_compressed:{int(depth != 0)}"
     return text if fast else f"{text} ql_uncompressed_size:{size}"
 
 
@@ -110,7 +110,8 @@ def debug_quicklist(client: Caller, argv: list[bytes]) -> None:
     value = value_of(client, argv[2])
     if not isinstance(value, List) or client.db.encoding(argv[2]) != b"quicklist":
         raise CommandError(b"ERR Not a quicklist encoded object.")
-    client.engine.backends.log.notice(f"quicklist of {argv[2]!r}: {quicklist_words(value, False)}")
+    words = quicklist_words(value, client.engine.config.settings.list_compress_depth, False)
+    client.engine.backends.log.notice(f"quicklist of {argv[2]!r}: {words}")
     client.reply.simple(b"Quicklist structure printed on stdout")
 
 

@@ -134,7 +134,15 @@ SECTIONS: Final = {
         mem_overhead_db_hashtable_rehashing 0 since_74
         active_defrag_running 0
         lazyfree_pending_objects -
-        lazyfreed_objects -""",
+        lazyfreed_objects -
+        value_compression -
+        used_memory_uncompressed -
+        used_memory_uncompressed_human -
+        compressed_keys -
+        compression_dictionaries -
+        compression_pending_bytes -
+        compression_cache_bytes -
+        compression_in_progress -""",
     b"persistence": """
         loading 0
         async_loading 0

@@ -14,6 +14,7 @@ from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 
 WORK_PER_STEP: Final = 2000  # keys and buckets
+COMPRESSED_BYTES_PER_WORK: Final = 256
 _TYPES: Final = {b"string": 0, b"list": 1, b"set": 2, b"zset": 3, b"hash": 4}
 _BIT_LENGTHS: Final = 64
 _NAMES: Final = [b"strings_sizes", b"lists_items", b"sets_items", b"zsets_items", b"hashes_items"]
@@ -64,15 +65,23 @@ class KeySizes:
             keys: list[bytes] = []
             self.cursor = database.scan(self.cursor, keys) if database.size() > 0 else 0
             for key in database.shown(keys):  # without the keys of slots that are being imported
-                self.count(database, key)
+                work += self.count(database, key)
             work += 1 + len(keys)
             if self.cursor == 0:
                 self.finish_database()
 
-    def count(self, database: Database, key: bytes) -> None:
-        kind = _TYPES.get(database.found_type_name(key)) if database.locate(key) else None
+    def count(self, database: Database, key: bytes) -> int:
+        """Returns the work that decompressing the value has added."""
+        if not database.locate(key):
+            return 0
+        work = (
+            int(database.found_bytes(key)) // COMPRESSED_BYTES_PER_WORK
+            if database.is_found_compressed()
+            else 0
+        )
+        kind = _TYPES.get(database.found_type_name(key))
         if kind is None:
-            return
+            return work
         value = b"" if kind == 0 else database.found_value(key)
         size: i64 = database.found_string_length(key) if isinstance(value, bytes) else value.length()
         bin_index: i64 = kind * _BIT_LENGTHS
@@ -83,6 +92,7 @@ class KeySizes:
             self.counts = vec[i64]([0] * (len(_NAMES) * _BIT_LENGTHS))
         counts = self.counts
         counts[bin_index] = counts[bin_index] + 1
+        return work if kind != 0 else 0
 
     def finish_database(self) -> None:
         counts = self.counts

@@ -26,7 +26,9 @@ from gossamer.datatypes.list_nodes import QuicklistNode, exceeds, packed_node, r
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import Value
+from gossamer.rdb.compression.lzf import LzfCodec
 from gossamer.rdb.format import (
+    COMPRESS_MIN_BYTES,
     QUICKLIST_NODE_PACKED,
     QUICKLIST_NODE_PLAIN,
     TYPE_LIST,
@@ -63,8 +65,7 @@ def read_list(source: Input, value_type: i64, limits: Limits) -> List:
 def _read_quicklist_2(source: Input, limits: Limits) -> List:
     rest = source.count(2)
     is_single = rest == 1
-    containers: list[int] = []
-    nodes: list[bytes] = []
+    quicklist: Quicklist | None = None  # it compresses the nodes as they arrive
     while rest > 0:
         container = source.length()
         offset = source.offset()
@@ -80,9 +81,10 @@ def _read_quicklist_2(source: Input, limits: Limits) -> List:
             raise source.fail_at("List has a node of an unknown kind", offset)
         elif not data:
             raise source.fail_at("List has a plain node with an empty element", offset)
-        containers.append(int(container))
-        nodes.append(data)
-    return List.from_nodes(containers, nodes, limits)
+        if quicklist is None:
+            quicklist = Quicklist(limits)
+        quicklist.add_last_node(packed_node(data) if container == QUICKLIST_NODE_PACKED else raw_node(data))
+    return List.from_loaded(Quicklist(limits) if quicklist is None else quicklist)
 
 
 def list_type(version: i64) -> i64:
@@ -162,17 +164,32 @@ def _quicklist_steps(output: Output, value: List, quicklist: Quicklist) -> Itera
         yield None
     output.length(count)
     for at in range(int(quicklist.first), len(quicklist.nodes)):
-        node = quicklist.whole_node(at)
-        if node.raw and (plain_nodes or is_ambiguous_element(len(node.data))):
-            output.length(QUICKLIST_NODE_PLAIN)
-            output.string(node.data)
-        elif not node.raw and is_ambiguous(node.data):
-            _write_parts(output, _divided(node.data))
-        else:
-            output.length(QUICKLIST_NODE_PACKED)
-            output.string(listpack.encode([node.data]) if node.raw else node.data)
+        if not _write_frame(output, quicklist.nodes[at]):
+            _write_node(output, quicklist.whole_node(at), plain_nodes)
         output.flush_if_large()
         yield None
+
+
+def _write_frame(output: Output, node: QuicklistNode) -> bool:
+    """Write a node as it is stored, if _write_node() would compress it to the same bytes."""
+    if not isinstance(node.codec, LzfCodec) or output.compressor is None:
+        return False
+    if node.raw or not COMPRESS_MIN_BYTES <= node.size < LEAST_BYTES:
+        return False
+    output.length(QUICKLIST_NODE_PACKED)
+    output.lzf_string(node.data, node.size)
+    return True
+
+
+def _write_node(output: Output, node: QuicklistNode, plain_nodes: bool) -> None:
+    if node.raw and (plain_nodes or is_ambiguous_element(len(node.data))):
+        output.length(QUICKLIST_NODE_PLAIN)
+        output.string(node.data)
+    elif not node.raw and is_ambiguous(node.data):
+        _write_parts(output, _divided(node.data))
+    else:
+        output.length(QUICKLIST_NODE_PACKED)
+        output.string(listpack.encode([node.data]) if node.raw else node.data)
 
 
 def _by_node(value: List) -> Iterator[list[bytes]]:

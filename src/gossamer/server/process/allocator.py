@@ -108,7 +108,9 @@ class Allocator:
         add_timer(IDLE_MS, self.watch)
 
     def excess(self) -> i64:
-        return i64(resident_bytes()) - self.memory.used_bytes()
+        compressor = self.memory.engine.state.compressor
+        cached: i64 = i64(0) if compressor is None else compressor.cache.used_bytes
+        return i64(resident_bytes()) - self.memory.used_bytes() - cached
 
     def on_cron(self, now_ms: i64) -> None:
         used: i64 = self.memory.used_bytes()

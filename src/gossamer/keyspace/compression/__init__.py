@@ -1,0 +1,1 @@
+"""Keeps values compressed in memory, for `value-compression` and `list-compress-depth`."""

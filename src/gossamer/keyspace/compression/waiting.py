@@ -1,0 +1,178 @@
+"""The keys that were written recently, and stay uncompressed until their writes pause.
+
+So a counter in a hash, or a value that expires within seconds, costs no compression. The memory for that is limited. A
+value for which there is no room is compressed by the command that writes it, which slows a flood down to the speed of
+compression. A key stays listed when it is deleted, so whoever takes one must look at what it holds now.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.datatypes.buckets import reference_bytes
+from gossamer.datatypes.packed_table import PackedTable, sweep
+from gossamer.datatypes.strings import BUFFER_MIN_BYTES
+from gossamer.keyspace.lazyfree import LazyFree
+
+# How a value was written.
+CREATED: Final = 0
+REPLACED: Final = 1
+PATCHED: Final = 2  # in place, at a cost that does not depend on its size
+
+QUIET_MS: Final = 1000
+PATCHED_BYTES_PER_MS: Final = (
+    64  # a patched value waits longer, in proportion to the cost of expanding it again
+)
+SHORT_TTL_MS: Final = 10_000  # a value that expires this soon waits until then
+WAITING_MAX_BYTES: Final = 128 << 20
+CREATED_MAX_BYTES: Final = 8 << 20  # most new values are not written again soon
+RESERVED_SHARE: Final = 32  # 1/32 of `maxmemory` may wait even in a full server
+BUSY_MIN_BYTES: Final = 32 << 10
+KEY_BYTES: Final = 32  # a listed key's memory, without its name
+SWEPT_BUCKETS: Final = 4096
+
+
+@final
+class WaitingKeys:
+    """Keys of one database, each with the size of its value and the time at which it is due."""
+
+    def __init__(self) -> None:
+        self.table: PackedTable | None = None  # the size is the payload, and the time is the expire time
+        self.bytes: i64 = 0  # of the values and of the table
+        self.table_bytes: i64 = 0
+        self.found: list[bytes] = []  # by the last sweep
+
+    def contains(self, key: bytes) -> bool:
+        return self.table is not None and self.table.find(key)
+
+    def put(self, key: bytes, size: i64, due_ms: i64) -> None:
+        table = self.table
+        if table is None:
+            table = PackedTable(0)
+            self.table = table
+        if not table.find(key):
+            table.insert(key, 0, reference_bytes(size), due_ms)
+            self.bytes += size + KEY_BYTES + i64(len(key))
+            self.table_bytes += KEY_BYTES + i64(len(key))
+            return
+        growth: i64 = size - table.found_reference()
+        if growth != 0:
+            table.splice_found(table.at_payload, table.at_end, reference_bytes(size))
+            self.bytes += growth
+        table.set_found_expire(due_ms)
+
+    def remove(self, key: bytes) -> bool:
+        table = self.table
+        if table is None or not table.find(key):
+            return False
+        self.bytes -= table.found_reference() + KEY_BYTES + i64(len(key))
+        self.table_bytes -= KEY_BYTES + i64(len(key))
+        table.remove_found()
+        return True
+
+    def take(self, before_ms: i64) -> bytes | None:
+        """Remove and return a key that is due before that time, if there is one."""
+        table = self.table
+        if table is None:
+            return None
+        while self.found or sweep(table, before_ms, SWEPT_BUCKETS, self.found) or self.found:
+            if not self.found:
+                continue
+            key = self.found.pop()
+            if not table.find(key):
+                continue
+            if table.at_expire < before_ms:
+                self.remove(key)
+                return key
+            table.record_expire(table.at_bucket, table.at_expire)  # the sweep took it for removed
+        return None
+
+    def clear(self, lazyfree: LazyFree) -> None:
+        if self.table is not None:
+            self.table.detach_lists(lazyfree.lists)
+        self.table = None
+        self.found = []
+        self.bytes = self.table_bytes = 0
+
+
+@final
+class WaitingLists:
+    """The waiting keys of one database. A large value that was written again while it waited is busy.
+
+    Expanding such a value for each write would take milliseconds, so only a refusal of writes ends its wait early.
+    """
+
+    def __init__(self) -> None:
+        self.ordinary: WaitingKeys = WaitingKeys()
+        self.busy: WaitingKeys = WaitingKeys()
+
+    def contains(self, key: bytes) -> bool:
+        return self.ordinary.contains(key) or self.busy.contains(key)
+
+
+@final
+class WaitingPolicy:
+    """Decides which written values wait, and keeps the totals of all databases."""
+
+    def __init__(self) -> None:
+        self.now_ms: i64 = 0  # monotonic
+        self.ordinary_bytes: i64 = 0
+        self.busy_bytes: i64 = 0
+        self.tables_bytes: i64 = 0
+        self.reserved_bytes: i64 = WAITING_MAX_BYTES
+        self.room_bytes: i64 = 0  # an estimate of the memory that is not needed soon
+
+    def measure(self, maxmemory_bytes: i64, used_bytes: i64) -> None:
+        self.reserved_bytes = WAITING_MAX_BYTES
+        self.room_bytes = WAITING_MAX_BYTES
+        if maxmemory_bytes > 0:
+            self.reserved_bytes = min(maxmemory_bytes // RESERVED_SHARE, i64(WAITING_MAX_BYTES))
+            self.room_bytes = maxmemory_bytes - maxmemory_bytes // 8 - used_bytes
+
+    def is_over_limit(self) -> bool:
+        """Patched values wait even without room, so the others must go early."""
+        return self.ordinary_bytes > (i64(WAITING_MAX_BYTES) if self.room_bytes > 0 else self.reserved_bytes)
+
+    def has_room(self, size: i64, how: i64, ttl_ms: i64) -> bool:
+        """Whether a value that is not waiting yet may begin to. `ttl_ms` is 0 without an expire time."""
+        self.room_bytes -= size
+        total: i64 = self.ordinary_bytes + size
+        if how == PATCHED and size >= BUFFER_MIN_BYTES:
+            return True  # one command may patch it many times
+        if how == CREATED and not 0 < ttl_ms <= SHORT_TTL_MS:
+            return total <= min(self.reserved_bytes // 4, i64(CREATED_MAX_BYTES))
+        if total + self.busy_bytes > WAITING_MAX_BYTES:
+            return False
+        return self.room_bytes > 0 or total <= self.reserved_bytes
+
+    def wait(self, lists: WaitingLists, key: bytes, size: i64, how: i64, ttl_ms: i64) -> None:
+        """Begin or prolong the wait of a value that was just written."""
+        wait_ms: i64 = QUIET_MS + (size // PATCHED_BYTES_PER_MS if how == PATCHED else i64(0))
+        if 0 < ttl_ms <= SHORT_TTL_MS:
+            wait_ms = max(wait_ms, ttl_ms + QUIET_MS // 4)
+        self.count(lists, -1)
+        is_busy: bool = size >= BUSY_MIN_BYTES and (lists.ordinary.remove(key) or lists.busy.contains(key))
+        if is_busy:
+            lists.busy.put(key, size, self.now_ms + wait_ms)
+        else:
+            lists.ordinary.put(key, size, self.now_ms + wait_ms)
+        self.count(lists, 1)
+
+    def take(self, lists: WaitingLists, ordinary_before_ms: i64, busy_before_ms: i64) -> bytes | None:
+        """End the wait of a key that is due before the time for its list."""
+        self.count(lists, -1)
+        key = lists.ordinary.take(ordinary_before_ms)
+        if key is None:
+            key = lists.busy.take(busy_before_ms)
+        self.count(lists, 1)
+        return key
+
+    def clear(self, lists: WaitingLists, lazyfree: LazyFree) -> None:
+        self.count(lists, -1)
+        lists.ordinary.clear(lazyfree)
+        lists.busy.clear(lazyfree)
+
+    def count(self, lists: WaitingLists, sign: i64) -> None:
+        self.ordinary_bytes += sign * lists.ordinary.bytes
+        self.busy_bytes += sign * lists.busy.bytes
+        self.tables_bytes += sign * (lists.ordinary.table_bytes + lists.busy.table_bytes)

@@ -1,0 +1,220 @@
+"""When values are compressed, with which dictionary, and when they stay as they are."""
+
+import random
+import sys
+import zlib
+
+import pytest
+
+from gossamer.keyspace.compression.compressor import MAX_BYTES
+from support.in_process.compressing import Compressing
+from support.samples.records import order, order_fields, task_message
+
+
+def codec_of(server, key):
+    assert server.is_compressed(key)
+    return server.db.compressed.codec_of(server.db.table)
+
+
+def trained(server):
+    return server.compressor.dictionaries.trained
+
+
+# -- values in constant use -------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        ("HINCRBY", "hash", "visits", 1),
+        ("APPEND", "text", "x"),
+        ("BITFIELD", "text", "INCRBY", "u4", 12, 1),
+        ("SET", "text", order(2)),
+    ],
+    ids=lambda write: write[0],
+)
+def test_a_value_stays_uncompressed_while_it_is_written_and_is_compressed_after_a_pause(write):
+    server = Compressing()
+    server.do("SET", "text", order(1))
+    server.do("HSET", "hash", *[word for pair in order_fields(1).items() for word in pair])
+    server.wait_ms(1200)
+    assert server.is_compressed(write[1])
+    for _ in range(8):
+        server.do(*write)
+        server.wait_ms(500)
+        assert not server.is_compressed(write[1])
+    server.wait_ms(700)
+    assert server.is_compressed(write[1])
+    server.check_totals()
+
+
+def test_a_large_bitmap_waits_longer_and_is_not_compressed_to_spare_a_key_from_eviction():
+    server = Compressing(maxmemory="2mb", maxmemory_policy="allkeys-lru")
+    for offset in (4_000_000, 7):
+        server.do("SETBIT", "bitmap", offset, 1)
+    server.wait_ms(3000)
+    compression, limit = server.engine.compression, 2 << 20
+    assert compression.make_room(limit + 1, server.clock, False) > limit and not server.is_compressed(
+        "bitmap"
+    )
+    assert compression.make_room(limit + 1, server.clock, True) < limit and server.is_compressed("bitmap")
+    assert server.do("BITCOUNT", "bitmap") == 2
+
+
+def test_a_value_with_a_short_ttl_is_never_compressed_unless_it_outlives_that():
+    server = Compressing()
+    for key in ("short", "saved"):
+        server.do("SET", key, order(1), "EX", 5)
+    server.do("PERSIST", "saved")
+    server.wait_ms(4500)
+    assert server.db.compressed.count == 0
+    server.wait_ms(1000)
+    assert server.is_compressed("saved") and server.db.compressed.count == 1
+
+
+def test_values_that_are_too_large_or_compressed_already_never_reach_the_library():
+    server = Compressing()
+    server.do("SET", "huge", bytes(MAX_BYTES + 1))
+    server.do("SET", "largest", bytes(MAX_BYTES))
+    server.fill("zipped", lambda number: zlib.compress(order(number)), 100)
+    server.fill("random", lambda number: random.Random(number).randbytes(200 + number), 100)
+    server.wait_ms(1200)
+    assert server.db.compressed.count == 1 and server.do("GET", "largest") == bytes(MAX_BYTES)
+    assert len(server.compressor.dictionaries.samples) <= 2  # the test of randomness is statistical
+
+
+def test_a_value_that_is_read_often_is_decompressed_from_the_cache_until_the_reads_end():
+    server = Compressing()
+    server.fill("order", order, 50)
+    server.wait_ms(1200)
+    cache, used = server.compressor.cache, server.used()
+    assert server.holds("order", order, 50) and cache.used_bytes == 0  # one scan
+    for _ in range(10):
+        assert server.holds("order", order, 2)
+        server.wait_ms(500)
+        assert set(cache.copies) == {b"order:0", b"order:1"}
+    server.do("SET", "order:0", order(7))
+    assert set(cache.copies) == {b"order:1"}
+    server.wait_ms(5000)
+    assert cache.used_bytes == 0 and server.do("GET", "order:0") == order(7)
+    assert abs(server.used() - used) < 200
+
+
+# -- dictionaries -----------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+def test_a_new_shape_gets_a_new_dictionary_and_each_is_freed_with_its_last_value():
+    server = Compressing()
+    server.fill("order", order, 2000)
+    server.wait_ms(1500)
+    (first,) = trained(server)
+    assert codec_of(server, "order:0") is first  # although it was written before the training
+    before = server.used()
+    server.fill("task", task_message, 3000)
+    server.wait_ms(1500)
+    assert codec_of(server, "order:0") is first and codec_of(server, "task:0") is trained(server)[1]
+    assert server.used() - before < 3000 * 220
+    assert server.holds("order", order, 2000) and server.holds("task", task_message, 3000)
+    del first
+    server.do("DEL", *[f"order:{number}" for number in range(2000)])
+    server.wait_ms(100)
+    assert len(trained(server)) == 1
+    server.do("FLUSHDB")
+    server.wait_ms(10_500)
+    assert trained(server) == []
+
+
+@pytest.mark.slow
+def test_a_dictionary_that_serves_few_values_loses_them():
+    server = Compressing()
+    server.fill("order", order, 1000)
+    server.wait_ms(1500)
+    server.do("DEL", *[f"order:{number}" for number in range(10, 1000)])
+    server.fill("task", task_message, 3000)
+    server.wait_ms(1500)
+    assert len(trained(server)) == 1 and server.holds("order", order, 10)
+    server.check_totals()
+
+
+@pytest.mark.slow
+def test_flushall_drops_the_dictionary_the_samples_and_the_cache():
+    server = Compressing()
+    server.fill("order", order, 1000)
+    server.do("RPUSH", "list", *map(order, range(100)))
+    server.wait_ms(1500)
+    for _ in range(2):
+        assert server.holds("order", order, 9) and server.do("LINDEX", "list", 50) == order(50)
+    dictionary = codec_of(server, "order:0")
+    server.do("FLUSHALL")
+    assert trained(server) == [] and server.compressor.dictionaries.samples == []
+    server.wait_ms(0)
+    held = [object()]
+    alone = held.pop()
+    assert sys.getrefcount(dictionary) == sys.getrefcount(alone)
+
+
+def test_values_that_yield_no_dictionary_are_compressed_without_one():
+    server = Compressing()
+    server.fill("zeros", lambda number: bytes(8000), 120)
+    server.wait_ms(1500)
+    assert server.used() < 120 * 200 + 20_000 and server.holds("zeros", lambda number: bytes(8000), 120)
+
+
+# -- switching --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("by_slot", [False, True])
+def test_switching_on_converts_everything_and_switching_off_expands_only_what_fits(by_slot):
+    server = Compressing(by_slot, value_compression="no")
+    server.fill("task", task_message, 1500)
+    server.do("RPUSH", "queue", *map(task_message, range(1500)))
+    plain, digest = server.used(), server.do("DEBUG", "DIGEST")
+    tables = plain - 3000 * len(task_message(0))
+    server.do("CONFIG", "SET", "value-compression", "yes")
+    server.wait_ms(500)
+    assert server.used() - tables < (plain - tables) / 4
+    assert server.used() + server.db.compressed.saved_bytes == pytest.approx(plain, rel=0.02)
+    server.do("CONFIG", "SET", "maxmemory", plain * 3 // 4, "value-compression", "no")
+    server.wait_ms(500)
+    assert plain * 0.55 < server.used() <= plain * 9 / 16 + 1000
+    server.check_totals()
+    server.do("CONFIG", "SET", "maxmemory", 0)
+    server.wait_ms(500)
+    assert server.used() == pytest.approx(plain, rel=0.01) and trained(server) == []
+    assert server.do("DEBUG", "DIGEST") == digest
+
+
+def test_list_compress_depth_needs_no_library_and_follows_config_set(monkeypatch):
+    monkeypatch.setitem(sys.modules, "zstandard", None)
+    server, plain = Compressing(value_compression="no"), Compressing(value_compression="no")
+    for each in (server, plain):
+        each.do("RPUSH", "queue", *map(task_message, range(200)))
+    assert b"ql_compressed:0" in server.do("DEBUG", "OBJECT", "queue")
+    server.do("CONFIG", "SET", "list-compress-depth", 2)
+    server.wait_ms(100)
+    assert server.used() < plain.used() * 0.5 and b"ql_compressed:1" in server.do("DEBUG", "OBJECT", "queue")
+    assert server.do("DUMP", "queue") == plain.do("DUMP", "queue")
+    server.do("RESTORE", "copy", 0, plain.do("DUMP", "queue"))
+    assert server.do("MEMORY", "USAGE", "copy") == pytest.approx(
+        server.do("MEMORY", "USAGE", "queue"), rel=0.05
+    )
+    server.do("CONFIG", "SET", "list-compress-depth", 0)
+    server.wait_ms(100)
+    assert server.db.compressed.saved_bytes == 0
+    assert server.do("LRANGE", "copy", 0, -1) == [*map(task_message, range(200))]
+
+
+def test_without_the_library_the_directive_is_refused_with_the_name_of_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "zstandard", None)
+    server = Compressing(value_compression="no")
+    refusal = server.client.raw("CONFIG", "SET", "hz", 20, "value-compression", "yes")
+    assert b"needs the compression extra" in refusal and b"zstandard" in refusal
+    assert server.do("CONFIG", "GET", "value-compression", "hz") == [
+        b"value-compression",
+        b"no",
+        b"hz",
+        b"10",
+    ]
+    assert server.engine.compression is None

@@ -1,0 +1,108 @@
+"""Data that is twice `maxmemory` without compression fits with it, and keeps fitting."""
+
+import itertools
+from functools import cache
+
+import pytest
+
+from support.samples.records import order, order_fields, task_message
+from support.servers import ServerProcess, start_peer, wait_until
+from support.wire import encode
+
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
+
+LIMIT = 6 << 20
+COUNT = 4400  # of strings, of hashes and of messages
+SETTINGS = ["--value-compression", "yes", "--maxmemory", str(LIMIT), "--enable-debug-command", "yes"]
+
+
+@cache
+def writes():
+    fields = (itertools.chain.from_iterable(order_fields(n).items()) for n in range(COUNT))
+    return [
+        *(encode(("SET", f"order:{n}", order(n))) for n in range(COUNT)),
+        *(encode(("HSET", f"hash:{n}", *each)) for n, each in enumerate(fields)),
+        *(encode(("RPUSH", "queue", task_message(n))) for n in range(COUNT + 2000)),
+    ]
+
+
+def send(server, requests):
+    with server.client() as client:
+        for at in range(0, len(requests), 200):
+            batch = requests[at : at + 200]
+            client.send_raw(b"".join(batch))
+            errors = [reply.raw for reply in [client.read() for _ in batch] if reply.is_error]
+            assert errors == [], at
+
+
+def check_fits(server, digest=None):
+    wait_until(lambda: server.info("memory")["compression_in_progress"] == "0", what="the end of the pass")
+    info = server.info()
+    assert int(info["used_memory_uncompressed"]) > 2 * LIMIT and info["evicted_keys"] == "0"
+    assert int(info["used_memory_peak"]) < LIMIT * 1.1 and int(info["used_memory"]) < LIMIT
+    assert server.value("DBSIZE") == 2 * COUNT + 1
+    assert digest is None or server.value("DEBUG", "DIGEST") == digest
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-weighted"])
+def test_a_flood_of_writes_a_read_of_every_key_and_switching_off_lose_nothing(policy):
+    with ServerProcess("gossamer", [*SETTINGS, "--maxmemory-policy", policy]) as server:
+        send(server, writes())
+        send(server, [encode(("HINCRBY", f"hash:{n}", "visits", 1)) for n in range(COUNT)])
+        send(server, [encode(("APPEND", f"order:{n}", "!")) for n in range(COUNT)])
+        send(server, [encode(("DUMP", f"{kind}:{n}")) for kind in ("order", "hash") for n in range(COUNT)])
+        check_fits(server)
+        digest = server.value("DEBUG", "DIGEST")
+        assert server.value("CONFIG", "SET", "value-compression", "no") == b"OK"
+        check_fits(server, digest)
+        assert server.value("GET", "order:7") == order(7) + b"!"
+
+
+def test_a_restart_a_replay_of_the_aof_and_a_full_sync_compress_as_they_load():
+    settings = [*SETTINGS, "--maxmemory-policy", "allkeys-lru", "--repl-diskless-sync-delay", "0"]
+    with ServerProcess("gossamer", [*settings, "--appendonly", "yes"]) as primary:
+        send(primary, writes())
+        digest = primary.value("DEBUG", "DIGEST")
+        primary.terminate()
+        primary.start()
+        check_fits(primary, digest)
+        with ServerProcess("gossamer", settings) as replica:
+            replica.call("REPLICAOF", "127.0.0.1", primary.port)
+            replica.wait_for_info(master_link_status="up")
+            replica.call("REPLICAOF", "NO", "ONE")
+            check_fits(replica, digest)
+            assert replica.value("SAVE") == b"OK"
+            replica.terminate()
+            replica.start()
+            check_fits(replica, digest)
+
+
+def test_switching_on_together_with_a_lower_limit_evicts_nothing():
+    with ServerProcess("gossamer", ["--maxmemory-policy", "allkeys-lru"]) as server:
+        send(server, writes())
+        assert server.value("CONFIG", "SET", "value-compression", "yes", "maxmemory", LIMIT) == b"OK"
+        send(server, writes()[:500])
+        wait_until(lambda: int(server.info("memory")["used_memory"]) <= LIMIT, what="the compression")
+        assert server.info("stats")["evicted_keys"] == "0" and server.value("DBSIZE") == 2 * COUNT + 1
+
+
+def test_a_full_server_still_refuses_writes():
+    with ServerProcess("gossamer", [*SETTINGS, "--maxmemory", "1mb"]) as server, server.client() as client:
+        accepted = next(n for n in range(COUNT) if client.call("SET", n, order(n)).is_error)
+        assert accepted * len(order(0)) > 1 << 20 and int(server.info("memory")["used_memory"]) < 1.1 * (
+            1 << 20
+        )
+        assert client.call("MGET", *range(accepted)).plain() == [*map(order, range(accepted))]
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("method", ["fork", "forkless"])
+def test_redis_loads_what_a_compressing_server_sends(method):
+    settings = [*SETTINGS, "--bgsave-default-method", method, "--repl-diskless-sync-delay", "0"]
+    with ServerProcess("gossamer", settings) as server, start_peer("redis:7.2") as peer:
+        send(server, writes()[::4])
+        server.wait_for_info(compression_pending_bytes=0)
+        peer.call("REPLICAOF", "127.0.0.1", server.port)
+        peer.wait_for_info(master_link_status="up")
+        assert peer.value("DEBUG", "DIGEST") == server.value("DEBUG", "DIGEST")
+        assert peer.value("DBSIZE") == int(server.info("memory")["compressed_keys"]) + 1
