@@ -11,7 +11,7 @@ NAMES: Final = frozenset(
     """requirepass acl-pubsub-default group-name timeout notify-keyspace-events busy-reply-threshold
     client-query-buffer-limit client-output-buffer-limit proto-max-bulk-len tracking-table-max-keys
     sanitize-dump-payload allow-newer-data active-expire-effort extended-redis-compatibility
-    lazyexpire-nested-arbitrary-keys rdb-version-check""".split()
+    lazyexpire-nested-arbitrary-keys rdb-version-check value-compression""".split()
 )
 PREFIXES: Final = (
     "maxmemory", "lfu-", "lazyfree-", "min-replicas-", "hash-max-", "list-", "set-max-", "zset-", "hll-", "stream-",
@@ -20,6 +20,9 @@ PREFIXES: Final = (
 WITHOUT_EFFECT: Final = frozenset(
     ["search-workers", "ts-num-threads", "stream-stats", *[each.name for each in SEARCH_TUNING]]
 )
+
+# The shared state of a group that release 0.7.0 or earlier has founded lacks these. The values are their defaults.
+ADDED_LATER: Final = {"value-compression": "no"}
 
 
 def is_shared(name: str) -> bool:

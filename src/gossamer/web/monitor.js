@@ -522,6 +522,7 @@ const COLUMNS = [
     "memory_bytes",
     (row) => bytes(row.memory_bytes) + (row.max_memory_bytes ? ` of ${bytes(row.max_memory_bytes)}` : ""),
   ],
+  ["Uncompressed", "uncompressed_bytes", (row) => bytes(row.uncompressed_bytes)],
   ["Clients", "clients", (row) => short(row.clients)],
   ["Keys", "keys", (row) => short(row.keys)],
   ["Lag", "lag_bytes", (row) => (row.role === "replica" ? bytes(row.lag_bytes) : "")],
@@ -532,6 +533,7 @@ const COLUMNS = [
 const OPTIONAL_COLUMNS = {
   evicted_miss_percent: (row) => typeof row.evicted_misses === "number",
   backlog_disk_bytes: (row) => row.backlog_disk_bytes > 0,
+  uncompressed_bytes: (row) => row.uncompressed_bytes > 0,
   quorum: (row) => row.quorum,
 };
 const TEXTS = new Set(["address", "role", "state", "slot_count", "version", "quorum"]);

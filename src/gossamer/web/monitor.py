@@ -99,7 +99,7 @@ def reading_document(reading: Reading) -> dict[str, Any]:
     return {
         "at": reading.sample.at,
         "systems": [asdict(system) for system in reading.sample.systems],
-        "rows": [vars(row) for row in reading.rows],
+        "rows": [row.document() for row in reading.rows],
         "columns": reading.columns,
         "alerts": [alert_document(alert, reading.printer) for alert in reading.alerts],
         "alert_groups": [positions_of(group) for group in grouped(reading.alerts)],

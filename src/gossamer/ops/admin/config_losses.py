@@ -13,6 +13,7 @@ from gossamer.config.config import Config, find_in_any_version
 from gossamer.config.ignored import is_ignored
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import unless_denied
+from gossamer.ops.common.memory_sizes import VALUE_COMPRESSION, capacity_bytes, expanded_data_bytes
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.system_nodes import InspectedServer
@@ -82,7 +83,7 @@ class Losses:
         self.before = before
         self.wanted = wanted
         self.eviction: Eviction | None = None
-        self.warnings = [*self.of_persistence(), *self.of_guard(), *self.of_ignored()]
+        self.warnings = [*self.of_persistence(), *self.of_guard(), *self.of_compression(), *self.of_ignored()]
         if self.changes(LIMIT, POLICY, "repl-backlog-size", *REPLICA_IGNORES):
             self.examine_memory()
 
@@ -112,6 +113,17 @@ class Losses:
                 yield f"{self.server} will replace its keys by its primary's, which it refuses now: {status.refusal}."
             elif status.guard_refuses_replicas:
                 yield f"{self.server} will replace the keys of its replicas, although one may have data that it lacks."
+
+    def of_compression(self) -> Iterator[str]:
+        if self.changes(VALUE_COMPRESSION) and self.wanted[VALUE_COMPRESSION].lower() == "no":
+            memory = self.info("memory")
+            needed = expanded_data_bytes(memory)
+            limit = amount(self.wanted[LIMIT]) if LIMIT in self.wanted else capacity_bytes(memory)
+            if isinstance(limit, int) and 0 < limit < needed:
+                yield (
+                    f"{self.server} needs about {size_text(needed)} without compression, and may use "
+                    f"{size_text(limit)}. Its keys will not fit once they are rewritten, or after a restart."
+                )
 
     def of_ignored(self) -> Iterator[str]:
         for name, value in self.wanted.items():

@@ -23,7 +23,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archive import Frame, KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
-from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
+from gossamer.ops.backup.scratch import ANSWER_S, MEMORY_CHECK_BYTES, POLL_S, START_S, ScratchServer
 from gossamer.ops.backup.unknown_commands import INTERPRETED, remedy_for, unknown_among
 from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
@@ -45,7 +45,6 @@ from gossamer.resp.requests import request_bytes
 READ_BYTES: Final = 1 << 18
 PROMPT_CHECKS: Final = 8
 HISTORY: Final = b"b" * 40
-MEMORY_CHECK_BYTES: Final = 4 << 20
 SCRIPT_CALLS: Final = frozenset((b"EVAL", b"EVALSHA"))  # only Redis before 7.0 replicates them
 ADVICE: Final = (
     "for data of modules, install their extras or name a server that has them with --replay-server"
@@ -214,6 +213,7 @@ class Replay:
 
     def transmit(self, data: bytes | bytearray) -> None:
         self.peer.sendall(data)
+        self.server.expect(len(data), self.memory_limit_bytes)
         self.unchecked_bytes += len(data)
         if self.unchecked_bytes >= MEMORY_CHECK_BYTES:
             self.check_memory()

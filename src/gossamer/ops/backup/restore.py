@@ -36,6 +36,7 @@ from gossamer.ops.backup.restore_source import (
 from gossamer.ops.backup.resumption import ChosenState
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, Word
+from gossamer.ops.common.memory_sizes import lack_of_room
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Target, without_passwords
@@ -289,6 +290,9 @@ class ServerRestore:
         """Check all that can be known before the first write."""
         options, has_keys = self.options, info_snapshot.key_count(self.scope.in_target().db) > 0
         self.check_target(info_snapshot)
+        needed_bytes = sum(part.uncompressed_bytes for part in self.parts)
+        if self.scope.is_whole() and (lack := lack_of_room(needed_bytes, info_snapshot.primary_infos())):
+            self.print_line(f"warning: {lack}")
         needs_preview = (options.replaces and has_keys) and (
             options.dry_run
             or options.needs_one_database()

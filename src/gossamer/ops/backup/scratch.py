@@ -22,14 +22,17 @@ from typing import Final
 
 from gossamer.base.compat import compat_for
 from gossamer.ops.backup import scratch_watchdog
-from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.memory_sizes import VALUE_COMPRESSION
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
+from gossamer.rdb.transfer.entries import Entry
 from gossamer.system.files import open_file
+from gossamer.system.memory_room import memory_room_bytes
 from gossamer.system.processes import import_path, python_launch
 from gossamer.system.programs import split_command
 from gossamer.system.signals import signals_named
@@ -41,11 +44,19 @@ POLL_S: Final = 0.01
 DATABASES: Final = 1024
 ENDING_SIGNALS: Final = signals_named("SIGTERM", "SIGHUP", "SIGBREAK")
 SEND_BUFFER_BYTES: Final = 1 << 20
+# Compression makes loading slower, so it begins only at this share of the memory that is left. The rest is for what
+# arrives while the earlier values are converted, and for the child that writes the server's snapshot.
+COMPRESSION_SHARE: Final = 0.25
+MEMORY_CHECK_BYTES: Final = 4 << 20
 SCRATCH: Final = Access(is_scratch=True)
 
 
 class ScratchError(DataError):
     """The temporary server failed; the text contains its own message."""
+
+
+def stored_size(entries: list[Entry]) -> int:
+    return sum([len(entry.value) for entry in entries])
 
 
 def connect_buffered(address: Address, access: Access) -> Connection:
@@ -69,6 +80,8 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
         self.folder = Path(tempfile.mkdtemp(prefix="gossamer-"))
         self.address = Address("", 0, str(self.folder / "socket"))
         self.log = self.folder / "log"
+        self.may_compress = not program  # it has not been asked to yet
+        self.unchecked_bytes = 0
         self.remove_files = partial(shutil.rmtree, self.folder, ignore_errors=True)
         product, _, version = server.partition(" ")
         compat = compat_for(product, version if version[:1].isdigit() else "7.2").name
@@ -128,6 +141,20 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
     def failure(self, what: str) -> ScratchError:
         lines = self.log.read_text("utf-8", "replace").strip().splitlines() if self.log.exists() else []
         return ScratchError(f"the temporary server {what}: {' '.join(lines[-2:]) or 'its log is empty'}")
+
+    def expect(self, size_bytes: int, limit_bytes: int = 0) -> None:
+        """Call it for all data that the server gets: it then compresses before its memory or its limit runs out."""
+        self.unchecked_bytes += size_bytes
+        if not self.may_compress or self.unchecked_bytes < MEMORY_CHECK_BYTES:
+            return
+        self.unchecked_bytes = 0
+        used_bytes, room_bytes = self.info("memory").required_number("used_memory"), memory_room_bytes()
+        if limit_bytes:
+            room_bytes = min(room_bytes, limit_bytes - used_bytes)
+        if used_bytes >= room_bytes * COMPRESSION_SHARE:
+            self.may_compress = False
+            with suppress(Refused):  # the library is missing, and the data may fit anyway
+                self.call("CONFIG", "SET", VALUE_COMPRESSION, "yes")
 
     def snapshot(self) -> ReplicaSnapshot:
         return ReplicaSnapshot(Connection(self.address, SCRATCH, ANSWER_S))

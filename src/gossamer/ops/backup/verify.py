@@ -11,7 +11,7 @@ from typing import Final
 
 from gossamer.ops.backup.archive import archive_of, backup_damage, moment_text, read_segment
 from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
-from gossamer.ops.backup.scratch import SCRATCH, ScratchServer, connect_buffered
+from gossamer.ops.backup.scratch import SCRATCH, ScratchServer, connect_buffered, stored_size
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
@@ -70,8 +70,9 @@ def is_foreign(entry: Entry) -> bool:
 class Loader:
     """Writes the entries that Gossamer can load, with their expiry postponed, and counts the others."""
 
-    def __init__(self, writer: KeyWriter) -> None:
+    def __init__(self, writer: KeyWriter, server: ScratchServer) -> None:
         self.writer = writer
+        self.server = server
         self.opaque = 0
         self.foreign = 0
 
@@ -80,6 +81,7 @@ class Loader:
         batch = shifted(batch, POSTPONED_MS, -1)
         if left_out := {id(each) for each in of_types(batch, DOUBTFUL_TYPES) if not self.can_load(each)}:
             batch = [entry for entry in batch if id(entry) not in left_out]
+        self.server.expect(stored_size(batch))
         self.writer.add_all(batch)
         return batch
 
@@ -101,7 +103,7 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
         reader = comparison.source.reader
         tally = reader.tally
         with Router(server.address, SCRATCH, connect_buffered) as router:
-            loader = Loader(KeyWriter(router, tally, False))
+            loader = Loader(KeyWriter(router, tally, False), server)
             comparison.source.read(loader.load)
             loader.writer.flush()
             load_libraries(router, reader.extras.libraries, False, tally.losses)

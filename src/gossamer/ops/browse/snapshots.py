@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.backup.aof_source import load_aof
 from gossamer.ops.backup.jobs import FAILURES
-from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
+from gossamer.ops.backup.scratch import SCRATCH, ScratchServer, stored_size
 from gossamer.ops.browse.source import DataSource
 from gossamer.ops.browse.transfer.problems import page_lines
 from gossamer.ops.common import runtime
@@ -98,6 +98,7 @@ class SnapshotSource(DataSource):
     def load_parts(self, parts: Sequence[Part], scope: Scope) -> ScratchServer:
         tally = KeyTally()
         progress = Progress()
+        limit_bytes = memory_limit_bytes()
         reader = DataReader(parts, scope, tally, progress)
         with closing(reader.batches()) as batches:
             first = list(islice(batches, 1))  # a file's time is known once its header is read
@@ -105,6 +106,7 @@ class SnapshotSource(DataSource):
             with Router(server.address, SCRATCH, Connection) as router:
                 writer = KeyWriter(router, tally, False)
                 for entries in chain(first, batches):
+                    server.expect(stored_size(entries), limit_bytes)
                     write_entries(writer, entries)
                     self.loaded_keys += len(entries)
                     if progress.total_bytes > 0:

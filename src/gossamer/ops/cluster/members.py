@@ -25,7 +25,7 @@ from gossamer.ops.cluster.create import (
     wait_to_join,
 )
 from gossamer.ops.cluster.drained_shards import change_primary
-from gossamer.ops.cluster.move_checks import copy_functions
+from gossamer.ops.cluster.move_checks import copy_functions, lack_of_room_at
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import (
     describe_quorum,
@@ -35,7 +35,7 @@ from gossamer.ops.cluster.quorum_checks import (
     wait_for_status,
 )
 from gossamer.ops.cluster.resetting import reset_softly
-from gossamer.ops.cluster.search_warnings import warn_before_joining
+from gossamer.ops.cluster.search_warnings import warn, warn_before_joining
 from gossamer.ops.cluster.spread import distribute
 from gossamer.ops.cluster.view import (
     SETTLE_S,
@@ -93,6 +93,8 @@ def run_add_node(session: Session, as_replica: bool, primary_id: str) -> int:
             member.cluster_ids = view.members[0].cluster_ids
             session.document["node"] = {"id": member.node_id, "address": str(member)}
             warn_before_joining(session, view, [member], primary is None)
+            if primary and (lack := lack_of_room_at(member, primary)):
+                warn(session, f"{lack}.")
             if primary and mixed_releases.are_incompatible(primary.info("server"), member.info("server")):
                 session.print_error(
                     f"warning: {primary} and {member}: {mixed_releases.REASON} {mixed_releases.REMEDY}"

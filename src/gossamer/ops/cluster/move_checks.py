@@ -3,19 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from gossamer.ops.cluster.key_mover import call_on_local_key
-from gossamer.ops.cluster.plan import MigrationOptions, Move, cost_of
+from gossamer.ops.cluster.plan import Cost, MigrationOptions, Move, cost_of
+from gossamer.ops.cluster.search_warnings import warn
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_text
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.client import Refused, text_of, unless_denied
+from gossamer.ops.common.memory_sizes import (
+    compresses,
+    expanded_data_bytes,
+    free_bytes,
+    lack_of_room,
+    settled,
+)
+from gossamer.ops.common.reports import Info
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.data.dataset import library_name
 from gossamer.ops.data.server_info import libraries_of
 
 MEMORY_MARGIN: Final = 1.25  # sizes are estimates, and an eviction cannot be undone
 BUFFER_BYTES: Final = 1 << 20
+KEY_MIN_BYTES: Final = 20  # what a key takes, however well its value compresses
 READS_ALL: Final = 1000  # in place of an RDB version: the server loads every version
 # What a move itself sends, and common commands that cannot remove a key.
 KEEPS_KEYS: Final = frozenset((
@@ -52,24 +63,78 @@ def copy_functions(session: Session, source: Member, target: Member) -> None:
             )
 
 
-def check_memory(
-    migration: MigrationOptions, view: ClusterView, moves: Sequence[Move], target: Member
-) -> None:
-    """Raise Stop if the keys do not fit under the target's maxmemory."""
+def fitting_count(
+    session: Session,
+    migration: MigrationOptions,
+    view: ClusterView,
+    moves: Sequence[Move],
+    source: Member,
+    target: Member,
+) -> int:
+    """How many of the slots can move now: at least one. Raises Stop if they do not fit under the target's maxmemory.
+
+    It is unknown how much the keys will shrink in a target that compresses, so that gets as many as fit uncompressed.
+    """
     fields = target.info("memory")
     evicts = fields.get("maxmemory_policy") != "noeviction"
-    if (evicts and migration.allows_eviction) or not (limit := fields.required_number("maxmemory")):
-        return
-    uncounted = fields.number("mem_not_counted_for_evict")  # without it, less appears to be free
-    free = max(0, limit - fields.required_number("used_memory") + (uncounted or 0))
+    if (evicts and migration.allows_eviction) or not fields.required_number("maxmemory"):
+        return len(moves)
+    fields.required_number("used_memory")
+
+    def needed(size_bytes: int) -> int:
+        return int(size_bytes * MEMORY_MARGIN) + BUFFER_BYTES if evicts else size_bytes
+
     cost = cost_of(view, moves)
-    needed = int(cost.size_bytes * MEMORY_MARGIN) + BUFFER_BYTES if evicts else cost.size_bytes
-    if cost.keys and needed > free:
+    if not cost.keys or needed(cost.size_bytes) <= max(0, free_bytes(fields) or 0):
+        return len(moves)
+    free = max(0, free_bytes(settled(fields, partial(target.info, "memory"))) or 0)
+    least_bytes = least_size(cost, source, target, fields)
+    if needed(least_bytes) > free:
+        how = " uncompressed" if least_bytes > cost.stored_bytes else ""
         raise Stop(
-            f"\n[ERR] {number_of(cost.keys, 'key needs', 'keys need')} about {size_text(needed)}, "
+            f"\n[ERR] {number_of(cost.keys, 'key needs', 'keys need')} about {size_text(needed(least_bytes))}{how}, "
             f"but {target} has {size_text(free)} left "
             f"below its maxmemory. Raise that{', or pass --allow-eviction' if evicts else ''}."
         )
+    if compresses(fields) and not compresses(source.memory_info()):
+        warn(session, f"The keys fit under the maxmemory of {target} only if they compress well there.")
+    count = len(moves)
+    while count > 1 and needed(cost.size_bytes) > free:
+        count = max(1, min(count * 3 // 4, count * free // needed(cost.size_bytes)))
+        cost = cost_of(view, moves[:count])
+    return count
+
+
+def least_size(cost: Cost, source: Member, target: Member, target_memory: Info) -> int:
+    """The memory that the keys are known to need at the target."""
+    source_memory = source.memory_info()
+    if compresses(target_memory):
+        if compresses(source_memory) and not source_memory.number("compression_in_progress"):
+            unsettled_bytes = source_memory.number("compression_pending_bytes") or 0
+            return max(cost.stored_bytes - unsettled_bytes, 0)
+        return min(cost.keys * KEY_MIN_BYTES, cost.stored_bytes)
+    if cost.size_bytes > cost.stored_bytes and not compresses(source_memory) and compresses_lists(target):
+        return cost.stored_bytes
+    return cost.size_bytes
+
+
+def compresses_lists(member: Member) -> bool:
+    with unless_denied():
+        return bool(member.settings("list-compress-depth").number("list-compress-depth"))
+    return False
+
+
+def lack_of_room_at(new: Member, primary: Member) -> str:
+    """A sentence if a node is too small to be a replica of a primary that compresses; else empty."""
+    memory = primary.memory_info()
+    needed_bytes = expanded_data_bytes(memory)
+    if (
+        not needed_bytes
+        or new.node_id == primary.node_id
+        or (not compresses(memory) and compresses_lists(new))
+    ):
+        return ""
+    return lack_of_room(needed_bytes, [new.memory_info()])
 
 
 def check_target(slots: Sequence[int], source: Member, target: Member) -> None:

@@ -23,6 +23,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.memory_sizes import expanded
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.whole_file import WholeFile
 
@@ -61,7 +62,8 @@ class Cost:
     """What a plan moves, and its largest keys. `size_bytes` is an estimate if not all keys were measured."""
 
     keys: int = 0
-    size_bytes: int = 0
+    size_bytes: int = 0  # uncompressed, as it is sent
+    stored_bytes: int = 0  # what it takes at the sources
     seconds: float = 0.0
     huge: list[tuple[str, int]] = field(default_factory=list)
 
@@ -117,6 +119,7 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     """Count the keys in the slots, and measure some of them, or all if there are few."""
     cost = Cost(seconds=len(moves) / SLOTS_PER_S)
     sizes: list[tuple[str, int]] = []
+    uncompressed_bytes = 0  # of the measured keys
     slots: dict[str, list[int]] = {}
     for move in moves:
         slots.setdefault(move.source, []).append(move.slot)
@@ -125,12 +128,17 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
         total = sum(sum(by_slot.values()) for by_slot in found.values())
         cost.keys += total
         share = SAMPLE_KEYS / total if total > SAMPLE_KEYS else 1.0
+        measured = len(sizes)
         for database, by_slot in found.items():
             with source.selected(database):
                 limits = [(slot, max(1, int(count * share))) for slot, count in by_slot.items()]
                 for group in slot_groups(limits, SAMPLE_AT_ONCE):
                     sizes += sizes_of(source, [key for keys in source.keys_in_slots(group) for key in keys])
-    cost.size_bytes = sum(size for _, size in sizes) * cost.keys // len(sizes) if sizes else 0
+        if stored_bytes := sum(size for _, size in sizes[measured:]):
+            uncompressed_bytes += expanded(source.memory_info(), stored_bytes)
+    if sizes:
+        cost.stored_bytes = sum(size for _, size in sizes) * cost.keys // len(sizes)
+        cost.size_bytes = uncompressed_bytes * cost.keys // len(sizes)
     cost.seconds += cost.keys / KEYS_PER_S + cost.size_bytes / BYTES_PER_S
     cost.huge = sorted((entry for entry in sizes if entry[1] >= HUGE_BYTES), key=lambda entry: -entry[1])
     return cost

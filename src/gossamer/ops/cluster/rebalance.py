@@ -18,6 +18,8 @@ from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.memory_sizes import expanded
+from gossamer.ops.common.reports import NO_INFO
 from gossamer.ops.common.session import Session, Stop
 
 SAMPLE_OF_SLOT: Final = 10  # how many keys of a slot are measured to estimate its size
@@ -153,11 +155,15 @@ def measure(view: ClusterView, by: str) -> dict[int, float]:
         if by == "cpu":
             loads.update(cpu_of(member, slots))
             continue
+        # A slot must weigh the same on a node that compresses and on one that does not.
+        memory = member.memory_info() if by == "bytes" else NO_INFO
         for database, found in member.counts_by_database(slots).items():
             with member.selected(database):
                 for slot, count in found.items():
                     sizes = key_sizes(member, slot, SAMPLE_OF_SLOT) if by == "bytes" else [1]
-                    loads[slot] = loads.get(slot, 0.0) + count * sum(sizes) / max(len(sizes), 1)
+                    loads[slot] = loads.get(slot, 0.0) + count * expanded(memory, sum(sizes)) / max(
+                        len(sizes), 1
+                    )
     if not any(loads.values()):
         raise Stop(f"*** No slot has any {by} yet: there is nothing to balance.")
     return loads

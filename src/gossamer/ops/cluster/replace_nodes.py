@@ -38,7 +38,7 @@ from gossamer.ops.cluster.members import (
     refuse_now_needed,
     reset_removed,
 )
-from gossamer.ops.cluster.move_checks import product_of
+from gossamer.ops.cluster.move_checks import lack_of_room_at, product_of
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import (
     describe_quorum,
@@ -69,6 +69,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.memory_sizes import uncompressed_memory
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import WorkWatch
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -250,13 +251,21 @@ def report_plan(session: Session, primaries: Sequence[Member], groups: Sequence[
     shards = []
     for old, (heir, *replicas) in zip(primaries, groups, strict=True):
         refuse_without_quorum(old, [heir, *replicas])
+        refuse_without_room(old, [heir, *replicas])
         shards.append(Shard(old.node_id, heir.node_id, [replica.node_id for replica in replicas]))
-        used_bytes = old.info("memory").number("used_memory")
+        used_bytes = uncompressed_memory(old.info("memory"))
         used = "size unknown" if used_bytes is None else size_text(used_bytes)
         followers = f", replicas {', '.join(map(str, replicas))}" if replicas else ", WITHOUT a replica"
         session.print_line(f"  {old} ({used}, {number_of(old.me.slot_count(), 'slot')}) -> {heir}{followers}")
     session.document["plan"] = [asdict(shard) for shard in shards]
     return shards
+
+
+def refuse_without_room(old: Member, new: Sequence[Member]) -> None:
+    """A replica ignores maxmemory, so a node that is too small would evict keys or refuse writes after its takeover."""
+    for member in new:
+        if lack := lack_of_room_at(member, old):
+            raise Stop(f"[ERR] {old}: {lack}. Give that node more memory, or let it compress.")
 
 
 def refuse_without_quorum(old: Member, new: Sequence[Member]) -> None:

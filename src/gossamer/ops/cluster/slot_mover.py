@@ -43,9 +43,9 @@ from gossamer.ops.cluster.known_owners import (
 )
 from gossamer.ops.cluster.move_checks import (
     KeyCountsBefore,
-    check_memory,
     check_target,
     copy_functions,
+    fitting_count,
     may_have_deleted,
     product_of,
 )
@@ -118,16 +118,21 @@ class Mover:
             warn_before_moves(self.session, self.view, moves)
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
                 batch = list(group)
-                source, target = self.ends(batch[0])
-                check_memory(self.migration, self.view, batch, target)
-                keys_before = self.keys
-                self.move_between([move.slot for move in batch], source, target)
-                if self.keys > keys_before:
-                    self.record_transfer(source, target)
-                target.read()
-                with suppress(Refused):  # without slots, it is a replica now, and may be loading a snapshot
-                    source.read()
+                while batch:
+                    source, target = self.ends(batch[0])
+                    count = fitting_count(self.session, self.migration, self.view, batch, source, target)
+                    self.move_portion(batch[:count], source, target)
+                    del batch[:count]
         self.session.document["keys_moved"] = self.keys
+
+    def move_portion(self, moves: Sequence[Move], source: Member, target: Member) -> None:
+        keys_before = self.keys
+        self.move_between([move.slot for move in moves], source, target)
+        if self.keys > keys_before:
+            self.record_transfer(source, target)
+        target.read()
+        with suppress(Refused):  # without slots, it is a replica now, and may be loading a snapshot
+            source.read()
 
     @contextmanager
     def recording_stop(self) -> Iterator[None]:

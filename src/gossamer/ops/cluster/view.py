@@ -21,7 +21,16 @@ from typing import Final
 from gossamer.ops.cluster.host_loss import announced_place
 from gossamer.ops.common import runtime
 from gossamer.ops.common.advice import recommended
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, pairs, text_of
+from gossamer.ops.common.client import (
+    Connection,
+    Refused,
+    Reply,
+    Unreachable,
+    Word,
+    pairs,
+    text_of,
+    unless_denied,
+)
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
@@ -34,7 +43,7 @@ from gossamer.ops.common.discovery import (
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.inquiries import databases_of
 from gossamer.ops.common.parallel import in_parallel
-from gossamer.ops.common.reports import Info
+from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import ConnectedServer
@@ -166,6 +175,12 @@ class Member(ConnectedServer):
             if isinstance(reply, ErrorReply) and not (but and but.encode() in reply.message):
                 raise Refused(self.address, reply)
         return replies
+
+    def memory_info(self) -> Info:
+        """Empty if the user may not ask."""
+        with unless_denied():
+            return self.info("memory")
+        return NO_INFO
 
     def databases(self) -> dict[int, int]:
         """The number of keys in each database that has any."""

@@ -19,6 +19,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.commands import Command, tool_command
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of, lacks_right
+from gossamer.ops.common.memory_sizes import uncompressed_memory
 from gossamer.ops.common.quorum import number
 from gossamer.ops.common.reports import NO_INFO, Info, settings_in
 from gossamer.ops.common.targets import Access, Address
@@ -126,7 +127,7 @@ class LinkEvidence:
         text = f"{size_text(pending_bytes)} of waiting writes exceeded its"
         if disk_bytes is not None and allows_disk(found):
             if exceeds_disk or (is_certain and found and not disk_bytes):
-                size = megabytes(max(needed_bytes, now.number("used_memory") or 0))
+                size = megabytes(max(needed_bytes, uncompressed_memory(now) or 0))
                 return Limit(
                     self.address, DISK, size, f"{text} {DISK}", self.setting(DISK), is_certain, self.access
                 )

@@ -20,6 +20,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.memory_sizes import expanded_data_bytes, lack_of_room
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address, Target
@@ -158,6 +159,9 @@ class LiveCopy(CopyJob):
             return False
         if not self.scope.patterns:
             check_databases(self.writing, self.scope, source.databases())
+        needed_bytes = sum(map(expanded_data_bytes, source.primary_infos()))
+        if self.scope.is_whole() and (lack := lack_of_room(needed_bytes, target.primary_infos())):
+            self.print_line(f"warning: {lack}")
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
         self.guard = SourceGuard(self)

@@ -70,6 +70,9 @@ class Part:
     identifiers: frozenset[str] = frozenset()  # the run ID and replication ID of its server, as in a manifest
     system_ids: list[str] = field(default_factory=list)  # of a live part; see topology/system_ids.py
     expired_keys: int | None = None  # how many keys a live part's server has ever expired, if it tells
+    uncompressed_bytes: int = (
+        0  # the memory that a live part's data needs elsewhere, if its server compresses
+    )
     state: dict[str, object] | None = None  # for a part from a store: see backup/resumption.py
     growth_ms: int = 0  # for the end of an archive: how much earlier it may have ended when it was restored
 

@@ -17,6 +17,7 @@ from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import counted_info_of
+from gossamer.ops.common.memory_sizes import free_bytes, settled
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
@@ -44,13 +45,9 @@ def may_evict(fields: Info) -> bool:
     return fields.number("maxmemory") != 0 and fields.get("maxmemory_policy") != "noeviction"
 
 
-def free_bytes(fields: Info) -> int | None:
-    """The memory that is left below `maxmemory`; None if that is unknown, or there is no limit."""
-    limit, used = fields.number("maxmemory"), fields.number("used_memory")
-    if not limit or used is None:
-        return None
-    uncounted = fields.number("mem_not_counted_for_evict")
-    return limit - used if uncounted is None else limit - used + uncounted
+def would_evict(fields: Info, needed_bytes: int) -> bool:
+    free = free_bytes(fields)
+    return may_evict(fields) and needed_bytes > 0 and free is not None and needed_bytes > free
 
 
 def limit_text(fields: Info) -> str:
@@ -97,6 +94,9 @@ class InfoSnapshot:
             or is_replaced(earlier, now)
             or any(now[name].has_restarted_since(earlier[name]) for name in earlier)
         )
+
+    def primary_infos(self) -> list[Info]:
+        return list(self.by_process().values())
 
     def evictions_since(self, before: InfoSnapshot) -> str:
         """A sentence about the keys that were evicted meanwhile; empty if there are none."""
@@ -234,13 +234,18 @@ class Destination:
             for address, group in self.router.entries_by_owner(entries).items():
                 needed[address] = memory_needed(group)
         for address, fields in info_snapshot.nodes.items():
-            free = free_bytes(fields)
-            if may_evict(fields) and needed[address] and free is not None and needed[address] > free:
+            if would_evict(fields, needed[address]) and would_evict(
+                settled(fields, partial(self.info_at, address, fields)), needed[address]
+            ):
                 raise DataError(
                     f"out of memory: {address} would evict keys ({limit_text(fields)}); "
                     f"stopped before key {key_text(entries[0].key)}, "
                     f"with {number_of(self.tally.written, 'key')} written"
                 )
+
+    def info_at(self, address: Address, last: Info) -> Info:
+        """A primary's present INFO; `last` if it has been replaced."""
+        return InfoSnapshot(self.router).nodes.get(address, last)
 
     def reconcile(self) -> None:
         """Record in the tally what the target holds and what it lacks. Raises DataError after evictions."""

@@ -15,6 +15,7 @@ from gossamer.ops.common.commands import save_command
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
 from gossamer.ops.common.errors import ErrorCause, cause_of
 from gossamer.ops.common.inquiries import counted_info_of, info_of
+from gossamer.ops.common.memory_sizes import expanded_data_bytes
 from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.replication import ReplicationStatus, would_lose
@@ -311,6 +312,7 @@ class LiveSource:
         fields, part.clock = next(
             filter(None, map(self.describe, reversed(nodes))), (NO_INFO, ServerClock.of_host())
         )
+        part.uncompressed_bytes = expanded_data_bytes(fields)
         part.is_detached = ReplicationStatus(fields).is_link_down
         if (counts := fields.database_counts()) is not None:
             part.databases, part.key_estimate = set(counts), sum(counts.values())

@@ -24,6 +24,7 @@ from gossamer.ops.common.client import Connection, Unreachable
 from gossamer.ops.common.errors import DISCONNECTIONS, TIMEOUTS, ToolError
 from gossamer.ops.common.inquiries import lacks_right
 from gossamer.ops.common.link_limits import Limit, LinkEvidence
+from gossamer.ops.common.memory_sizes import uncompressed_memory
 from gossamer.ops.common.refusals import is_denial, reply_cause
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.suppress import cleanup_on_error
@@ -181,7 +182,7 @@ class ReplicaSnapshot:
             return evidence.exceeded_timeout()
         if self.size_bytes > 0:
             evidence.share = self.received_bytes / self.size_bytes
-        elif memory_bytes := evidence.before.number("used_memory"):  # a snapshot is smaller than that
+        elif memory_bytes := uncompressed_memory(evidence.before):  # a snapshot is smaller than that
             evidence.share = max(evidence.share, self.received_bytes / memory_bytes)
         now = evidence.info()
         is_same = now.get("master_replid") == self.replication_id

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.common.memory_sizes import saved_bytes
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.client_list import FLUSHES
 from gossamer.ops.sampling.samples import NodeSample
@@ -33,6 +34,11 @@ def successes(node: NodeSample, commands: Iterable[str]) -> int:
 
 def count(node: NodeSample, name: str) -> int:
     return int(node.number(name) or 0)
+
+
+def uncompressed(node: NodeSample) -> int:
+    """What to compare with the peak: memory that compression has freed is no sign of lost keys."""
+    return count(node, "used_memory") + saved_bytes(node.info)
 
 
 @dataclass(frozen=True)
@@ -82,7 +88,7 @@ def sign_of_missing_keys(node: NodeSample) -> str:
         return ""
     keys, loaded = sum(databases.values()), count(node, "rdb_last_load_keys_loaded")
     start = count(node, "used_memory_startup")
-    used, peak = count(node, "used_memory") - start, count(node, "used_memory_peak") - start
+    used, peak = uncompressed(node) - start, count(node, "used_memory_peak") - start
     if loaded - count(node, "expired_keys") > 2 * keys + FEW_KEYS:
         return f"It has {number_of(keys, 'key')}, and had loaded {loaded}."
     if peak > 3 * used + MEMORY_NOISE_BYTES:
@@ -112,7 +118,7 @@ def has_few_keys_for_its_writes(node: NodeSample, writes_per_key: int) -> bool:
     """Whether it has far fewer keys than were written. This is a weak sign: clients may rewrite the same keys."""
     keys = node.info.known_key_count()
     changes = max(successes(node, WRITES), count(node, "rdb_changes_since_last_save"))
-    freed_bytes = count(node, "used_memory_peak") - count(node, "used_memory")
+    freed_bytes = count(node, "used_memory_peak") - uncompressed(node)
     written = max(
         successes(node, ("set", "setex", "psetex", "mset")), min(changes, freed_bytes // KEY_MIN_BYTES)
     )

@@ -55,6 +55,14 @@ class Row:
     evicted_misses: Number = None
     evicted_miss_percent: Number = None
     backlog_disk_bytes: Number = None  # the disk space that it uses for replicas that are behind
+    uncompressed_bytes: Number = None  # what `memory_bytes` would be without compression, if it has used that
+
+    def document(self) -> dict[str, object]:
+        """For JSON."""
+        fields = dict(vars(self))
+        if self.uncompressed_bytes is None:
+            del fields["uncompressed_bytes"]
+        return fields
 
 
 def total(numbers: Iterable[Number]) -> Number:

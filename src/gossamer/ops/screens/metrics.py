@@ -69,6 +69,7 @@ GAUGES: Final = names(
     sentinel_simulate_failure_flags slowlog_length replica_diverged
     quorum_is_member quorum_term quorum_members quorum_members_online quorum_failures_tolerated quorum_commit_offset
     quorum_commit_lag_bytes repl_backlog_disk_bytes repl_backlog_disk_limit=repl_backlog_disk_limit_bytes
+    used_memory_uncompressed=memory_used_uncompressed_bytes compressed_keys
     """
 )
 COUNTERS: Final = names(

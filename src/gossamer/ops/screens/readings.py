@@ -17,6 +17,7 @@ from typing import Final
 
 from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.memory_sizes import UNCOMPRESSED, uncompressed_memory
 from gossamer.ops.diagnosis.causes import Cause
 from gossamer.ops.diagnosis.evaluator import Evaluator
 from gossamer.ops.diagnosis.finding import NOTICE, Finding
@@ -136,10 +137,11 @@ EVICTED_MISSES: Final = "keyspace_misses_evicted"
 EVICTED_MISS_COLUMN: Final = "mis-evt%"  # exists only while a server reports that field
 BACKLOG_DISK: Final = "repl_backlog_disk_bytes"
 BACKLOG_DISK_COLUMN: Final = "repl-disk"  # exists only while a server uses that space
+UNCOMPRESSED_COLUMN: Final = "uncompr"  # exists only while a server reports that size
 OWN_ERRORS: Final = OWN + "errorstat_"
 SLOWEST_S: Final = 10.0
 REDIRECTIONS: Final = ("errorstat_MOVED", "errorstat_ASK", "errorstat_REDIRECT")
-BYTES: Final = frozenset(("mem", "rss", "aofcs", "aofbs", BACKLOG_DISK_COLUMN))
+BYTES: Final = frozenset(("mem", "rss", "aofcs", "aofbs", BACKLOG_DISK_COLUMN, UNCOMPRESSED_COLUMN))
 
 
 class Readings:
@@ -251,6 +253,8 @@ class Readings:
             columns[EVICTED_MISS_COLUMN] = self.evicted_miss_percent(reporting)
         if disk_bytes := total(node.number(BACKLOG_DISK) or 0 for node in nodes):
             columns[BACKLOG_DISK_COLUMN] = disk_bytes
+        if any(UNCOMPRESSED in node.fields for node in nodes):
+            columns[UNCOMPRESSED_COLUMN] = total(uncompressed_memory(node.info) for node in nodes)
         return columns
 
     def row(self, node: NodeSample, sample: Sample) -> Row:
@@ -277,6 +281,7 @@ class Readings:
         row.network_bytes = total((row.input_bytes, row.output_bytes))
         row.errors = self.error_rate(node)
         row.memory_bytes = node.number("used_memory")
+        row.uncompressed_bytes = node.number(UNCOMPRESSED)
         row.max_memory_bytes = node.number("maxmemory")
         row.resident_bytes = node.number("used_memory_rss")
         row.clients = node.number("connected_clients")

@@ -40,6 +40,7 @@ from gossamer.ops.screens.readings import (
     BYTES,
     COLUMNS,
     EVICTED_MISS_COLUMN,
+    UNCOMPRESSED_COLUMN,
     VERBOSE_COLUMNS,
     Reading,
 )
@@ -129,7 +130,7 @@ class JsonPrinter:
         fields = ("severity", "kind", "where", "text")
         document = {
             "totals": reading.columns,
-            "servers": [vars(row) for row in reading.rows],
+            "servers": [row.document() for row in reading.rows],
             "alerts": [{name: getattr(alert, name) for name in fields} for alert in reading.alerts],
             "plans": [plan.document() for plan in reading.plans if plan.steps],
             "standby": statuses(reading.sample),
@@ -172,7 +173,7 @@ class LinePrinter:
         self.stream.write(f"\033[{colour}m{text}\033[0m\n" if self.colours and colour else text + "\n")
 
     def show(self, reading: Reading, events: Sequence[Event] = ()) -> None:
-        for name in (EVICTED_MISS_COLUMN, BACKLOG_DISK_COLUMN):
+        for name in (EVICTED_MISS_COLUMN, BACKLOG_DISK_COLUMN, UNCOMPRESSED_COLUMN):
             if name in reading.columns and name not in self.names:
                 self.names += (name,)
                 self.lines = 0

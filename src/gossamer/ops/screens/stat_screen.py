@@ -63,7 +63,9 @@ LINE_STYLES: Final = {**COLOURS, "heading": "bold", "command": "bright_blue"}
 
 
 def memory(row: Row) -> str:
-    return size(row.memory_bytes) + (f"/{size(row.max_memory_bytes)}" if row.max_memory_bytes else "")
+    limit = f"/{size(row.max_memory_bytes)}" if row.max_memory_bytes else ""
+    uncompressed = f" ({size(row.uncompressed_bytes)} uncompr)" if row.uncompressed_bytes else ""
+    return size(row.memory_bytes) + limit + uncompressed
 
 
 # Title, text of a cell, and sort key. The columns up to "keys" fit into a terminal of 80 characters.

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from gossamer.ops.common.client import Refused, Word
+from gossamer.ops.common.memory_sizes import compresses
 from gossamer.ops.common.reports import Info
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.destination import may_evict
@@ -70,5 +71,7 @@ def are_caches(active: Collection[Info], standby: Collection[Info]) -> bool:
 
     if not active or not all(each.number("maxmemory") and may_evict(each) for each in active):
         return False
+    if any(map(compresses, active)) and not all(map(compresses, standby)):
+        return False  # the same memory holds fewer keys there
     has_same_keys = all(map(evicts_any_key, active)) or not any(map(evicts_any_key, standby))
     return has_same_keys and limit_bytes(standby) >= limit_bytes(active)

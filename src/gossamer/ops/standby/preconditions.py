@@ -13,6 +13,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.memory_sizes import expanded_data_bytes, lack_of_room
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import DataError, PrintLine, Scope
 from gossamer.ops.data.destination import InfoSnapshot, select_databases
@@ -53,7 +54,7 @@ def check_run(pair: Pair, print_line: PrintLine) -> None:
         check_site(pair.active, (), is_written=pair.is_new())
         check_site(pair.standby, RECEIVING, print_line, is_written=pair.is_new())
     if pair.is_new():
-        check_target_databases(pair)
+        check_target(pair, print_line)
 
 
 def check_switchover(pair: Pair, allows_loss: bool, print_line: PrintLine) -> None:
@@ -61,7 +62,7 @@ def check_switchover(pair: Pair, allows_loss: bool, print_line: PrintLine) -> No
     check_replication(pair.standby, needs_primaries=True)
     check_site(pair.active, RECEIVING, print_line, must_close=True)
     check_site(pair.standby, RECEIVING + TRANSACTIONS, print_line)
-    check_target_databases(pair)
+    check_target(pair, print_line)
     losses = pair.standby.anchor().report().losses
     if not allows_loss and not all(map(is_of_keys, losses)):  # another difference may only be the copy's lag
         checkpoint = StoredProgress.of(pair.standby).checkpoint
@@ -76,7 +77,7 @@ def check_rejoin(pair: Pair, directory: str, print_line: PrintLine) -> None:
     check_replication(pair.active, history="?")  # its user need not be allowed to continue a stream
     check_site(pair.active, ())
     check_site(pair.standby, () if directory == NOWHERE else SAVING, print_line)
-    check_target_databases(pair)
+    check_target(pair, print_line)
     if directory not in ("", NOWHERE):
         existing = os.path.abspath(directory)
         while not os.path.exists(existing) and existing != os.path.dirname(existing):
@@ -89,11 +90,16 @@ def unmet(reason: str) -> PairError:
     return PairError(f"{reason.rstrip('. ')}. Nothing was changed")
 
 
-def check_target_databases(pair: Pair) -> None:
+def check_target(pair: Pair, print_line: PrintLine) -> None:
+    """The standby must have the active site's databases, and should have room for its data."""
+    active = InfoSnapshot(pair.active.router)
     try:
-        select_databases(pair.standby.router, Scope(), InfoSnapshot(pair.active.router).databases())
+        select_databases(pair.standby.router, Scope(), active.databases())
     except NoDatabase as error:
         raise unmet(str(error)) from None
+    if needed_bytes := sum(map(expanded_data_bytes, active.primary_infos())):
+        if lack := lack_of_room(needed_bytes, InfoSnapshot(pair.standby.router).primary_infos()):
+            print_line(f"warning: {lack}")
 
 
 def check_replication(site: Site, needs_primaries: bool = False, history: str = ANY_HISTORY) -> None:

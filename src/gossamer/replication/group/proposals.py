@@ -12,7 +12,13 @@ from gossamer.engine.dispatch.shared_changes import SETTING, USER
 from gossamer.replication.group.edit_history import EditHistory, Proposal
 from gossamer.replication.group.shared_file import SharedFile
 from gossamer.replication.group.shared_state import Entries, number_in, pack, unpack, with_prefix
-from gossamer.replication.group.shared_values import DEFAULT_KEY, REQUIREPASS, SharedValues, describe
+from gossamer.replication.group.shared_values import (
+    DEFAULT_KEY,
+    LATER_DEFAULTS,
+    REQUIREPASS,
+    SharedValues,
+    describe,
+)
 from gossamer.replication.group.user_edits import (
     NO_PASSWORD,
     base_of_two_edits,
@@ -70,6 +76,10 @@ class Proposals:
     def find_edits(self, now: Entries) -> None:
         """At the start. `now` has the values of this member's own configuration."""
         before, self.configured = self.configured, now
+        # A file may get a new directive together with the upgrade.
+        before = {
+            key: value for key, value in LATER_DEFAULTS.items() if key not in self.state.entries
+        } | before
         for key in self.values.differing(before, now) if self.state.version.group else ():
             old, new = before.get(key, b""), now.get(key, b"")
             known_at = number_in(self.known_at, key if old else USER)

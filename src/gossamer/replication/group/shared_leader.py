@@ -20,6 +20,7 @@ from gossamer.replication.group.shared_state import Change, Entries, Version, wi
 from gossamer.replication.group.shared_values import (
     DEFAULT_KEY,
     EVALUATED,
+    LATER_DEFAULTS,
     UNDECIDED,
     describe,
     generation_of,
@@ -86,6 +87,7 @@ class SharedLeader:
             self.membership = membership
             self.open_draft(self.machine.committed)
         self.register_keys(membership)
+        self.share_later_settings()
         self.accept(self.copy.proposals.open)
         for subscriber in self.subscribers:
             is_for_this_group = subscriber.version.group in (membership.group, membership.origin.group)
@@ -251,6 +253,12 @@ class SharedLeader:
             ]:
                 self.draft.setdefault(key, b"")
 
+    def share_later_settings(self) -> None:
+        """A leader of an earlier release drops the proposal of a setting that it does not know."""
+        for key, default in LATER_DEFAULTS.items():
+            if not self.value_of(key) and self.copy.values.read(key) != default:
+                self.capture([key])
+
     def accept(self, proposals: dict[bytes, Proposal]) -> None:
         entries = ChainMap(self.draft, self.state.entries)
         history = EditHistory(self.copy.values, entries)
@@ -263,7 +271,11 @@ class SharedLeader:
                 f"Taking these from a member's edited configuration: {describe(values)}"
             )
         self.copy.values.write(list(values), entries.new_child(values))
-        self.capture(list(values), is_by_command=False)
+        # A library that only this member lacks is no reason to switch a setting off on the others.
+        unusable = [key for key in values if key in LATER_DEFAULTS and key in self.copy.values.refused]
+        self.capture([key for key in values if key not in unusable], is_by_command=False)
+        for key in unusable:
+            self.put(key, values[key])
         for key, each in unsettled.items():
             self.record_history(history.keys_of_edit(key, each))
 

@@ -14,7 +14,7 @@ from typing import Final
 from gossamer.base.digests import sha256
 from gossamer.base.errors import CommandError, ConfigError
 from gossamer.config.directives import DIRECTIVES
-from gossamer.config.shared import is_shared
+from gossamer.config.shared import ADDED_LATER, is_shared
 from gossamer.engine.access.managing import change_user, remove_user
 from gossamer.engine.access.users import DEFAULT_USER, OpenParenthesis, RuleRefused, User
 from gossamer.engine.dispatch.shared_changes import SCRIPT, SCRIPT_FLUSH, SETTING, USER
@@ -31,6 +31,10 @@ EVALUATED: Final = b"E"
 MEANINGS_MAX: Final = 256
 # FT.CONFIG has these settings also in the releases that lack their directives.
 SEARCH_SETTINGS: Final = {each.name.encode(): each.limit_key for each in DIRECTIVES if each.limit_key}
+
+LATER_DEFAULTS: Final = {
+    SETTING + name.encode(): b"=" + value.encode() for name, value in ADDED_LATER.items()
+}
 
 
 def is_credential(key: bytes) -> bool:
@@ -62,6 +66,7 @@ class SharedValues:
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self.meanings: Entries = {}  # of recent rules
+        self.refused: set[bytes] = set()  # the settings whose last value this server could not use
 
     def meaning_of_rules(self, rules: bytes) -> bytes:
         """A digest that is equal for all spellings of the rules. Those that this server refuses mean their text."""
@@ -154,6 +159,7 @@ class SharedValues:
             directive = config.find(name)
             if directive is not None and is_shared(directive.name):
                 pairs.append((name, value[1:]))
+                self.refused.discard(SETTING + name)
             elif name in SEARCH_SETTINGS:
                 self.engine.limits.search_settings[SEARCH_SETTINGS[name]] = int(value[1:])
         try:
@@ -163,6 +169,7 @@ class SharedValues:
                 try:
                     config.set([pair])
                 except ConfigError as error:
+                    self.refused.add(SETTING + pair[0])
                     self.warn(SETTING + pair[0], str(error))
 
     def write_user(self, name: bytes, value: bytes) -> None:

@@ -64,6 +64,9 @@ def small_sizes(
         or (isinstance(length := lengths.get(key, 0), int) and length <= EXACT_MAX_ELEMENTS)
     ]
     sizes = query(router, db_index, {key: ("MEMORY", "USAGE", key, "SAMPLES", 0) for key in short})
+    for key, size in sizes.items():
+        if kinds[key] == "string" and isinstance(size, int) and isinstance(length := lengths.get(key), int):
+            sizes[key] = max(size, length)  # the server may hold it compressed
     return {key: size for key, size in sizes.items() if isinstance(size, int) and size <= STRING_MAX_BYTES}
 
 

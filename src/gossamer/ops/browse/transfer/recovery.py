@@ -61,8 +61,7 @@ Batch = tuple[
 
 def small_keys(router: SourceRouter, db_index: int, kinds: dict[bytes, str]) -> list[bytes]:
     """The keys that DUMP serializes quickly."""
-    collections = {key: kind for key, kind in kinds.items() if kind != "string"}
-    return list(small_sizes(router, db_index, kinds, lengths_of(router, db_index, collections)))
+    return list(small_sizes(router, db_index, kinds, lengths_of(router, db_index, kinds)))
 
 
 class Comparison(Job):

@@ -6,20 +6,31 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.admin.config import differences
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.commands import tool_command
+from gossamer.ops.common.memory_sizes import VALUE_COMPRESSION, compresses, expanded_data_bytes, lack_of_room
 from gossamer.ops.diagnosis.actions import Condition, Task, Upgrade
 from gossamer.ops.diagnosis.best_copy import RESTART_RISK
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
-from gossamer.ops.diagnosis.risks import USE_DOCTOR_USER, entry_server, system_risk
+from gossamer.ops.diagnosis.risks import (
+    USE_DOCTOR_USER,
+    entry_server,
+    reported_settings,
+    setting_steps,
+    system_risk,
+)
 from gossamer.ops.diagnosis.rules.server_risks import NO_CONFIG
 from gossamer.ops.diagnosis.steps import KEEP, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
-from gossamer.ops.sampling.samples import PRIMARY, NodeSample, version_of
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, version_of
 
 USERS_DIFFER: Final = Kind("users-differ", "The servers have different ACL users.")
 VERSIONS: Final = Kind("versions", "The servers run different versions.")
 CONFIG_DIFFERS: Final = Kind(
     "config-differs", "The servers are configured differently. `gossamer config diff` shows how."
+)
+COMPRESSION_DIFFERS: Final = Kind(
+    "compression-differs", "A replica lacks the `value-compression` of its primary, so it needs more memory."
 )
 
 
@@ -104,6 +115,47 @@ def differing_servers(system: SystemWindow) -> Iterator[Finding]:
             ", ".join(differing),
             steps=[Step("Show the differences", command)],
         )
+
+
+@system_risk(rank=52)
+def uncompressed_replicas(system: SystemWindow) -> Iterator[Finding]:
+    primaries = {
+        node.shard: node for node in system.servers if node.role == PRIMARY and compresses(node.info)
+    }
+    for node in system.servers:
+        primary = primaries.get(node.shard)
+        if primary is None or node.role != REPLICA or "used_memory" not in node.info or compresses(node.info):
+            continue
+        needed_bytes = expanded_data_bytes(primary.info)
+        if is_too_small := bool(lack_of_room(needed_bytes, [node.info])):
+            why = (
+                f"The data needs about {size_text(needed_bytes)} uncompressed, which is more than it may use. "
+                "After a failover, it would evict keys or refuse writes."
+            )
+        else:
+            why = "It needs more memory for the same data."
+        yield Finding(
+            WARNING if is_too_small else NOTICE,
+            COMPRESSION_DIFFERS,
+            system.place(node.address),
+            "The replica does not compress values, but its primary does",
+            why,
+            steps=compression_steps(system, node),
+        )
+
+
+def compression_steps(system: SystemWindow, node: NodeSample) -> list[Step]:
+    if "gossamer_version" not in node.info:
+        return [Step("Give it memory for the uncompressed data", Task("add-memory"))]
+    settings, quorum = reported_settings(system.window, node), node.status.quorum
+    if settings and VALUE_COMPRESSION not in settings:
+        return [Step("Upgrade it", Upgrade())]
+    if quorum.has_member_key and VALUE_COMPRESSION not in quorum.differing.split():
+        text = (
+            "Install the extra `compression` there and restart it; its log says why it cannot use the setting"
+        )
+        return [Step(text, Task("install-extra"))]
+    return setting_steps(system.window, system.name, "Let all servers compress", VALUE_COMPRESSION, "yes")
 
 
 def upgrade_step(system: SystemWindow, versions: Sequence[str]) -> Step:

@@ -12,6 +12,7 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.key_encoding import key_text
+from gossamer.ops.common.memory_sizes import saved_bytes
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.changed_settings import became, is_raised
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
@@ -191,6 +192,7 @@ def past_stall(server: Server, recent: Sequence[SlowCommand]) -> Finding | None:
 
 def is_due_to_size(server: Server, stalls: Sequence[SlowCommand]) -> bool:
     peak_bytes = server.number("used_memory_peak") - server.number("used_memory_startup")
+    peak_bytes += saved_bytes(server.node.info)
     return peak_bytes >= LARGE_DATA_BYTES and any(each.command in WHOLE_VALUE_COMMANDS for each in stalls)
 
 

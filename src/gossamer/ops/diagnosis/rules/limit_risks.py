@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.memory_sizes import saved_bytes
 from gossamer.ops.diagnosis.actions import Condition, EditConfiguration, Task
 from gossamer.ops.diagnosis.finding import NOTICE, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import server_rule
@@ -81,7 +82,8 @@ def full_tracking_table(server: Server) -> Iterator[Finding]:
 @server_rule(rank=140, is_risk=True)
 def growing_aof(server: Server) -> Iterator[Finding]:
     name, aof_bytes = "auto-aof-rewrite-percentage", server.number("aof_current_size")
-    if server.settings.get(name) == "0" and aof_bytes > server.number("used_memory") * AOF_RATIO:
+    data_bytes = server.number("used_memory") + saved_bytes(server.node.info)
+    if server.settings.get(name) == "0" and aof_bytes > data_bytes * AOF_RATIO:
         loses = "the history from which a flush can be undone"
         yield server.finding(
             NOTICE,
