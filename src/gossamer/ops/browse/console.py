@@ -245,7 +245,7 @@ def check_cost(router: SourceRouter, db_index: int, words: Sequence[bytes], keys
                 f"{escape(each)} has {number_of(size.length, 'element')}, so {name} can block the server."
             )
         else:
-            cost = max(size.memory_bytes or 0, size.length or 0)  # a string may be held compressed
+            cost = size.memory_bytes or 0
         if cost > BLOCKING_BYTES:
             raise NeedsConfirmation(f"{name} reads about {size_text(cost)}, which can block the server.")
 

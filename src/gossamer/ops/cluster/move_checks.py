@@ -89,14 +89,18 @@ def fitting_count(
         return len(moves)
     free = max(0, free_bytes(settled(fields, partial(target.info, "memory"))) or 0)
     least_bytes = least_size(cost, source, target, fields)
+    is_guess = compresses(fields) and not compresses(source.memory_info())
     if needed(least_bytes) > free:
-        how = " uncompressed" if least_bytes > cost.stored_bytes else ""
+        size = size_text(needed(max(least_bytes, cost.stored_bytes)))
+        amount = (
+            f"{'up to' if is_guess else 'about'} {size}{' uncompressed' * (least_bytes > cost.stored_bytes)}"
+        )
         raise Stop(
-            f"\n[ERR] {number_of(cost.keys, 'key needs', 'keys need')} about {size_text(needed(least_bytes))}{how}, "
+            f"\n[ERR] {number_of(cost.keys, 'key needs', 'keys need')} {amount}, "
             f"but {target} has {size_text(free)} left "
             f"below its maxmemory. Raise that{', or pass --allow-eviction' if evicts else ''}."
         )
-    if compresses(fields) and not compresses(source.memory_info()):
+    if is_guess:
         warn(session, f"The keys fit under the maxmemory of {target} only if they compress well there.")
     count = len(moves)
     while count > 1 and needed(cost.size_bytes) > free:

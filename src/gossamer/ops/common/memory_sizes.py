@@ -15,10 +15,7 @@ from gossamer.ops.common.waiting import attempts
 
 VALUE_COMPRESSION: Final = "value-compression"
 UNCOMPRESSED: Final = "used_memory_uncompressed"  # only on a server that has used compression
-NOT_DATA: Final = (
-    "used_memory_startup", "mem_clients_normal", "mem_clients_slaves", "mem_replication_backlog", "mem_aof_buffer",
-    "compression_cache_bytes",
-)  # fmt: skip
+DATA: Final = "used_memory_dataset"
 SETTLE_S: Final = 3.0  # a value is compressed about a second after it was written
 SETTLE_POLL_S: Final = 0.05
 
@@ -48,22 +45,17 @@ def uncompressed_memory(info: Info) -> int | None:
     return None if used is None else used + saved_bytes(info)
 
 
-def stored_data_bytes(info: Info) -> int:
-    """The part of `used_memory` that keys and values take."""
-    return max((info.number("used_memory") or 0) - sum(filter(None, map(info.number, NOT_DATA))), 0)
-
-
 def expanded_data_bytes(info: Info) -> int:
     """The uncompressed size of the keys and values; 0 if compression saves nothing, so that no check applies."""
     saved = saved_bytes(info)
-    return saved and stored_data_bytes(info) + (info.number("compression_cache_bytes") or 0) + saved
+    return saved and saved + (info.number(DATA) or 0)
 
 
 def expanded(info: Info, stored_bytes: int) -> int:
     """Estimate the uncompressed size of keys with this MEMORY USAGE, if they are like the server's others."""
     if not (whole := expanded_data_bytes(info)):
         return stored_bytes
-    stored_whole = max(stored_data_bytes(info), stored_bytes, 1)
+    stored_whole = max(info.number(DATA) or 0, stored_bytes, 1)
     return max(stored_bytes * whole // stored_whole, stored_bytes)
 
 

@@ -17,7 +17,7 @@ from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.inquiries import counted_info_of
-from gossamer.ops.common.memory_sizes import free_bytes, settled
+from gossamer.ops.common.memory_sizes import compresses, free_bytes, settled
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import Info
@@ -31,10 +31,12 @@ from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
 from gossamer.ops.topology.failover_check import FailoverInProgress, is_replaced
+from gossamer.rdb.format import TYPE_HASH_LISTPACK, TYPE_LIST_QUICKLIST_2, TYPE_STRING
 from gossamer.rdb.transfer.conversion import Losses
 from gossamer.rdb.transfer.entries import Entry
-from gossamer.rdb.transfer.entry_batches import memory_needed
+from gossamer.rdb.transfer.entry_batches import KEY_OVERHEAD_BYTES, memory_needed
 
+COMPRESSED_MAX_BYTES: Final = 1 << 20  # a server leaves larger strings as they are
 LOST_MISSING: Final = "keys were written but are not in the target"
 UNWATCHED: Final = "servers report neither evictions nor free memory, so their other keys were not checked"
 LOST_LIBRARY: Final = "function libraries were not loaded"
@@ -45,9 +47,18 @@ def may_evict(fields: Info) -> bool:
     return fields.number("maxmemory") != 0 and fields.get("maxmemory_policy") != "noeviction"
 
 
-def would_evict(fields: Info, needed_bytes: int) -> bool:
+def lacks_room(fields: Info, needed_bytes: int) -> bool:
     free = free_bytes(fields)
-    return may_evict(fields) and needed_bytes > 0 and free is not None and needed_bytes > free
+    return free is not None and needed_bytes > free
+
+
+def memory_if_compressed(entry: Entry) -> int:
+    """Like `memory_needed`, in a server with `value-compression`. That shrinks a value at least as much as RDB does."""
+    needed = memory_needed([entry])
+    is_packed = entry.value_type in (TYPE_STRING, TYPE_HASH_LISTPACK) and needed <= COMPRESSED_MAX_BYTES
+    if is_packed or entry.value_type == TYPE_LIST_QUICKLIST_2:
+        return min(needed, 2 * (len(entry.value) + len(entry.key) + KEY_OVERHEAD_BYTES))
+    return needed
 
 
 def limit_text(fields: Info) -> str:
@@ -229,23 +240,25 @@ class Destination:
         info_snapshot = InfoSnapshot(self.router)
         if info_snapshot.evictions_since(self.before):
             self.reconcile()
-        needed: Counter[Address] = Counter()
-        if self.before.key_count() > 1:  # one key is the marker of an unfinished restore (dataset.MARKER)
-            for address, group in self.router.entries_by_owner(entries).items():
-                needed[address] = memory_needed(group)
+        # One key is the marker of an unfinished restore (dataset.MARKER).
+        groups = self.router.entries_by_owner(entries) if self.before.key_count() > 1 else {}
         for address, fields in info_snapshot.nodes.items():
-            if would_evict(fields, needed[address]) and would_evict(
-                settled(fields, partial(self.info_at, address, fields)), needed[address]
-            ):
+            if self.would_evict(address, fields, groups.get(address, [])):
                 raise DataError(
                     f"out of memory: {address} would evict keys ({limit_text(fields)}); "
                     f"stopped before key {key_text(entries[0].key)}, "
                     f"with {number_of(self.tally.written, 'key')} written"
                 )
 
-    def info_at(self, address: Address, last: Info) -> Info:
-        """A primary's present INFO; `last` if it has been replaced."""
-        return InfoSnapshot(self.router).nodes.get(address, last)
+    def would_evict(self, address: Address, fields: Info, entries: list[Entry]) -> bool:
+        if not (entries and may_evict(fields) and lacks_room(fields, memory_needed(entries))):
+            return False
+        if not compresses(fields):
+            return True
+        needed_bytes = sum(map(memory_if_compressed, entries))
+        return lacks_room(fields, needed_bytes) and lacks_room(
+            settled(fields, lambda: InfoSnapshot(self.router).nodes.get(address, fields)), needed_bytes
+        )
 
     def reconcile(self) -> None:
         """Record in the tally what the target holds and what it lacks. Raises DataError after evictions."""

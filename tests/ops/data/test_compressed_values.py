@@ -1,0 +1,103 @@
+"""The tools on data that fits under maxmemory only while it is compressed."""
+
+import pytest
+
+from gossamer.ops.backup import scratch
+from gossamer.ops.backup.scratch import ScratchServer
+from support.samples.compressible import (
+    COMPRESSING,
+    LIMIT_BYTES,
+    QUICK,
+    assert_fits,
+    await_compression,
+    held_by,
+    records,
+    write,
+)
+from support.servers import ServerProcess, wait_until
+from support.tools.data_path import at, do, fails, succeeds
+from support.tools.manager import run_json
+
+pytestmark = pytest.mark.processes
+
+RECORDS = records()
+
+
+@pytest.fixture(scope="module")
+def source():
+    with ServerProcess("gossamer", [*QUICK, *COMPRESSING]) as server:
+        write(server, RECORDS)
+        await_compression(server)
+        yield server
+
+
+@pytest.fixture(scope="module")
+def store(source, tmp_path_factory):
+    path = tmp_path_factory.mktemp("store")
+    succeeds("backup", source, path)
+    return path
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_restore_fits_beside_the_keys_of_a_target_that_compresses(store, policy):
+    with ServerProcess("gossamer", [*QUICK, *COMPRESSING, "--maxmemory-policy", policy]) as target:
+        do(target, "MSET a 1 b 2")
+        assert "warning" not in succeeds("restore", store, target, "--keys", "*")
+        assert_fits(target, RECORDS | {b"a": b"1", b"b": b"2"})
+
+
+def test_a_full_sync_fits_and_doctor_reports_a_replica_that_does_not_compress(source):
+    def severities():
+        findings = run_json("doctor", [at(source)])[1]["findings"]
+        assert not [each for each in findings if each["kind"] in ("flushed", "emptied", "fragmentation")]
+        return [each["severity"] for each in findings if each["kind"] == "compression-differs"]
+
+    with ServerProcess(
+        "gossamer", [*QUICK, *COMPRESSING, "--replicaof", "127.0.0.1", str(source.port)]
+    ) as replica:
+        replica.wait_for_info(master_link_status="up")
+        assert_fits(replica, RECORDS)
+        do(replica, "CONFIG SET value-compression no")
+        assert severities() == ["warning"]
+    wait_until(lambda: source.info("replication")["connected_slaves"] == "0", 60)
+
+
+@pytest.mark.peers
+def test_a_copy_to_redis_warns_of_the_uncompressed_size(source):
+    with ServerProcess("redis-server-8.8", ["--maxmemory", str(LIMIT_BYTES)]) as redis:
+        assert "without value-compression" in succeeds("restore", source, redis, "--follow", "--dry-run")
+        assert "without value-compression" in fails("restore", source, redis)
+        do(redis, "FLUSHALL", "CONFIG SET maxmemory 20mb")
+        assert "warning" not in succeeds("restore", source, redis)
+        assert held_by(redis) == RECORDS
+
+
+def test_config_set_warns_that_the_data_will_not_fit_without_compression(source):
+    assert "will not fit" in succeeds("config", "set", source, "value-compression", "no", "--dry-run")
+
+
+@pytest.mark.parametrize("room_bytes", [4 * LIMIT_BYTES, 1 << 40])
+def test_a_temporary_server_compresses_only_if_memory_is_short(store, monkeypatch, room_bytes):
+    close, settings = ScratchServer.close, []
+
+    def record_and_close(server):
+        settings.append(server.settings("value-compression")["value-compression"])
+        close(server)
+
+    monkeypatch.setattr(ScratchServer, "close", record_and_close)
+    monkeypatch.setattr(scratch, "memory_room_bytes", lambda: room_bytes)
+    monkeypatch.setattr(scratch, "MEMORY_CHECK_BYTES", 1 << 20)
+    assert f"restored {len(RECORDS)} keys" in succeeds("backup", "verify", store)
+    assert settings == ["yes" if room_bytes < 1 << 40 else "no"]
+
+
+def test_a_list_that_fits_only_compressed_is_not_expected_to_evict():
+    with (
+        ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0"]) as plain,
+        ServerProcess("gossamer", [*COMPRESSING, "--maxmemory-policy", "allkeys-lru"]) as target,
+    ):
+        items = [b"%d" % n + b"job" * 1500 for n in range(1000)]
+        do(plain, ["RPUSH", "queue", *items])
+        do(target, "MSET a 1 b 2")
+        succeeds("restore", plain, target, "--keys", "*")
+        assert do(target, "DBSIZE") == 3 and do(target, "LRANGE queue 0 -1") == items
