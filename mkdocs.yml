@@ -37,6 +37,7 @@ nav:
           - API reference: reference/api.md
       - Server:
           - Configuration: reference/configuration.md
+          - Compression: reference/compression.md
           - Persistence: reference/persistence.md
           - Replication: reference/replication.md
           - Groups: reference/groups.md

@@ -1,7 +1,7 @@
 """`value-compression` and `list-compress-depth` beside Redis and Valkey: memory, speed, save, load and cache misses.
 
-The records are those of Debian's package index, read with `apt-cache dumpavail`. The peers get their leanest settings:
-listpacks for hashes with long values, and compressed lists with nodes of 64 KB. About five minutes.
+The records are those of Debian's package index, read with `apt-cache dumpavail`. All servers get the peers' leanest
+settings: listpacks for hashes with long values, and compressed lists with nodes of 64 KB. About ten minutes.
 """
 
 from __future__ import annotations
@@ -13,18 +13,19 @@ import random
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+import zlib
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import geometric_mean, median
 
 from bench import report
-from bench.generator import SKEWED, UNIFORM, drive
+from bench.generator import SERIAL, SKEWED, UNIFORM, drive
 from bench.loading import send_all
 from bench.machine import SUBJECT, BenchmarkServer, chosen_commands, two_cores
 from support.samples.records import task_message
 from support.servers import wait_until
-from support.wire import encode
+from support.wire import Argument, encode
 
 Commands = dict[str, list[str]]
 Requests = Callable[[], Iterator[bytes]]
@@ -33,6 +34,8 @@ COMPRESSED = ["--value-compression", "yes"]
 LEAN_HASHES = ["--hash-max-listpack-value", "65536"]
 LEAN_LISTS = ["--list-compress-depth", "1", "--list-max-listpack-size", "-5"]
 HEADER = ["measure", "Gossamer", "the better peer", "ratio", "goal"]
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "benchmarks.md"
+PARTS = ["memory", "speed", "cases", "misses"]
 WAIT_S = 600.0
 
 
@@ -110,8 +113,9 @@ def stored(rows: Rows, commands: Commands, kind: str, requests: Requests, ours, 
         with started(
             name, command, ["--enable-debug-command", "yes", *(ours if name == SUBJECT else theirs)]
         ) as server:
+            empty = server.resident_bytes()
             fill(server, requests)
-            resident[name] = server.resident_bytes() / 1e6
+            resident[name] = (server.resident_bytes() - empty) / 1e6
             with server.client(timeout_s=WAIT_S) as client:
                 keys, length = client.call("DBSIZE").plain(), client.call("LLEN", "queue").plain()
                 began = time.monotonic()
@@ -122,7 +126,7 @@ def stored(rows: Rows, commands: Commands, kind: str, requests: Requests, ours, 
             server.start()
             load[name] = time.monotonic() - began
             assert (server.value("DBSIZE"), server.value("LLEN", "queue")) == (keys, length)
-    ratio = rows.add(f"{kind}: resident MB", resident, most)
+    ratio = rows.add(f"{kind}: growth of resident memory, MB", resident, most)
     rows.add(f"{kind}: save, s", save, 2)
     rows.add(f"{kind}: load, s", load, 2)
     return ratio
@@ -147,10 +151,12 @@ def measure_memory(rows: Rows, commands: Commands, records: list[dict[str, str]]
     ratios = [
         stored(rows, commands, "records", sets(texts, total_bytes), COMPRESSED, []),
         stored(rows, commands, "pages", sets(pages, total_bytes), COMPRESSED, []),
-        stored(rows, commands, "hashes", hashes, COMPRESSED, LEAN_HASHES),
-        stored(rows, commands, "queue", queue, COMPRESSED, LEAN_LISTS),
+        stored(rows, commands, "hashes", hashes, COMPRESSED + LEAN_HASHES, LEAN_HASHES),
+        stored(rows, commands, "queue", queue, COMPRESSED + LEAN_LISTS, LEAN_LISTS),
     ]
     rows.add_ratio("these four: geometric mean of memory", geometric_mean(ratios), 0.4, 0)
+    stored(rows, commands, "hashes, Gossamer with default limits", hashes, COMPRESSED, LEAN_HASHES)
+    stored(rows, commands, "queue, Gossamer with default nodes", queue, COMPRESSED, LEAN_LISTS)
     noise = [chance.randbytes(chance.randint(600, 1000)) for _ in range(50_000)]
     stored(rows, commands, "random bytes", sets(noise, total_bytes), COMPRESSED, [], 1.05)
     stored(rows, commands, "queue with list-compress-depth alone", queue, LEAN_LISTS, LEAN_LISTS, 1.05)
@@ -187,6 +193,52 @@ def measure_speed(rows: Rows, commands: Commands, texts: list[bytes], total_byte
             rows.add(f"{title}: thousand requests per CPU second", medians, least=least, better=max)
 
 
+def hard_cases(
+    texts: list[bytes],
+) -> dict[str, tuple[int, list[Sequence[Argument]], list[Sequence[Argument]]]]:
+    """Name -> the number of keys, the requests that create one, and the requests that are measured."""
+    each, some = "key:" + SERIAL, "key:" + UNIFORM
+    record = [word for pair in json.loads(texts[0]).items() for word in pair]
+    page = b"".join(texts[:1000])[:800_000]
+    bitmap = bytes(bit for bit in random.Random(4).choices([0, 1, 16], [20, 1, 1], k=128 << 10))
+    return {
+        "counters in 50,000 hashes": (50_000, [("HSET", each, *record)], [("HINCRBY", some, "visits", 1)]),
+        "APPEND to 10,000 strings": (10_000, [("SET", each, texts[0])], [("APPEND", some, "a log line\n")]),
+        "SETBIT in 500 bitmaps of 128 KB": (
+            500, [("SET", each, bitmap)], [("SETBIT", some, 99_999, bit) for bit in (0, 1)],
+        ),
+        "GETBIT in 500 bitmaps of 128 KB": (500, [("SET", each, bitmap)], [("GETBIT", some, 99_999)]),
+        "GET of 10 values of 800 KB": (10, [("SET", each, page)], [("GET", some)]),
+        "SET of 10 values of 800 KB": (10, [("SET", each, page)], [("SET", some, page)]),
+        "SET of compressed data": (
+            100_000, [("SET", each, "")], [("SET", some, zlib.compress(text)) for text in texts[:500]],
+        ),
+        "SET with a TTL of 1 s": (
+            50_000, [("SET", each, "")], [("SET", some, text, "EX", 1) for text in texts[:500]],
+        ),
+        "a queue of 1,000 messages": (
+            1000, [("LPUSH", "queue", task_message(0))],
+            [request for n in range(500) for request in (("LPUSH", "queue", task_message(n)), ("RPOP", "queue"))],
+        ),
+    }  # fmt: skip
+
+
+def measure_cases(rows: Rows, commands: Commands, texts: list[bytes]) -> None:
+    """Values in constant use, beside Gossamer without compression."""
+    for title, (keys, creation, requests) in hard_cases(texts).items():
+        rates = {}
+        for name, arguments in ((SUBJECT, COMPRESSED), ("off", [])):
+            with started(SUBJECT, commands[SUBJECT], arguments) as server:
+                drive(server, b"".join(map(encode, creation)), keys, clients=1, pipeline=1, count=keys)
+                settle(server)
+                server.pin(two_cores()[0])
+                pipeline = 1 if "800 KB" in title else 16
+                load = b"".join(map(encode, requests))
+                drive(server, load, keys, clients=8, pipeline=pipeline, seconds=1)
+                rates[name] = 1000 / drive(server, load, keys, clients=8, pipeline=pipeline, seconds=4).cpu_us
+        rows.add(f"beside compression off, {title}: thousand requests per CPU second", rates)
+
+
 def measure_misses(rows: Rows, commands: Commands, texts: list[bytes], total_bytes: int) -> None:
     """A cache in front of a source that is four times its size. The first half of the requests warms it up."""
     keys = total_bytes * len(texts) // sum(map(len, texts))
@@ -212,13 +264,13 @@ def measure_misses(rows: Rows, commands: Commands, texts: list[bytes], total_byt
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "parts", nargs="*", default=["memory", "speed", "misses"], help="memory, speed, misses"
-    )
+    parser.add_argument("parts", nargs="*", default=PARTS, help=", ".join(PARTS))
     parser.add_argument("--megabytes", type=int, default=500, help="of values; the queue has twice as much")
     parser.add_argument("--turns", type=int, default=3)
-    parser.add_argument("--output", type=Path, help="a CSV file for the rows")
+    parser.add_argument("--write", action="store_true", help=f"publish the rows in {PAGE.name}")
     options = parser.parse_args()
+    if unknown := set(options.parts) - set(PARTS):
+        parser.error(f"there is no part {unknown.pop()}")
     commands, records, rows = chosen_commands([]), package_records(), Rows()
     texts = [json.dumps(record).encode() for record in records]
     total_bytes = options.megabytes * 10**6
@@ -226,13 +278,15 @@ def main() -> None:
         measure_memory(rows, commands, records, total_bytes)
     if "speed" in options.parts:
         measure_speed(rows, commands, texts, total_bytes, options.turns)
+    if "cases" in options.parts:
+        measure_cases(rows, commands, texts)
     if "misses" in options.parts:
         measure_misses(rows, commands, texts, total_bytes // 4)
-    if options.output:
+    if options.write:
         with ExitStack() as stack:
             servers = [stack.enter_context(started(*each, [])).description() for each in commands.items()]
         measured_with = report.provenance(servers, f"{options.megabytes} MB of values")
-        report.write_csv(options.output, report.Table("compression", HEADER, rows.cells), measured_with)
+        report.publish(PAGE, "compression", measured_with, report.Table("compression", HEADER, rows.cells))
     if rows.missed:
         sys.exit(f"compression: goals missed: {'; '.join(rows.missed)}")
 

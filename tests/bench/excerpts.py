@@ -48,6 +48,14 @@ def misses_more_of_a_kind(row: Cells) -> bool:
     return misses["allkeys-weighted"] > min(misses.values())
 
 
+def is_notable_with_compression(row: Cells) -> bool:
+    """Leaves out most times that meet their goal, and the cases that lose little."""
+    name, ratio = row["measure"], float(row["ratio"])
+    if name.endswith(", s"):
+        return ratio > 2 or name.startswith("records")
+    return ratio < 0.8 or not name.startswith("beside compression off")
+
+
 def restarts_slower(row: Cells) -> bool:
     return any(numbers(cell)[0] > 1 for column, cell in row.items() if column.endswith("ratio"))
 
@@ -77,6 +85,7 @@ EXCERPTS = {
     "misses-traces": Excerpt(misses_more_or_is_the_mean),
     "misses-cases": Excerpt(lambda row: float(row["ratio"]) > 1),
     "misses-kinds": Excerpt(misses_more_of_a_kind),
+    "compression": Excerpt(is_notable_with_compression),
     "evictions": Excerpt(is_slower),
     "pauses-saves": Excerpt(hidden=("p99, ms", "p99 without a save")),
     "restarts": Excerpt(restarts_slower, ("load ratio", "replay ratio", "save ratio", "full sync ratio")),

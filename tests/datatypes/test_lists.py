@@ -12,6 +12,7 @@ from gossamer.datatypes.list_nodes import packed_node, raw_node
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.keyspace.compression.compressor import Compressor
+from gossamer.rdb.compression.codecs import builtin_codec
 from gossamer.rdb.format import QUICKLIST_NODE_PACKED as PACKED
 from gossamer.rdb.format import QUICKLIST_NODE_PLAIN as PLAIN
 from gossamer.resp.writer import ReplyWriter
@@ -195,7 +196,7 @@ def test_a_list_holds_what_a_python_list_would(compat: Compat, fill: int) -> Non
 @pytest.mark.parametrize("depth", [1, 3])
 def test_a_compressed_list_has_the_same_nodes_and_all_inner_ones_compressed(compat, fill, depth) -> None:
     limits = limits_of(compat, fill)
-    limits.compressor = compressor = Compressor(None)
+    limits.compressor = compressor = Compressor(builtin_codec(), None)
     compressor.depth = depth
     compressor.cache.limit_bytes = 1 << 20
     walk, plain = (Walk(random.Random(f"{fill} {depth}"), each) for each in (limits, limits_of(compat, fill)))

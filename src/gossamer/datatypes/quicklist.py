@@ -14,7 +14,8 @@ max_unpacked() elements, the inner three quarters are packed ("sealed") into its
 up to half of that maximum are unpacked from its node.
 
 With `limits.compressor`, a node is compressed when enough others lie between it and either end. A read leaves it so; a
-change decompresses it, and compresses it again.
+change decompresses it, and compresses it again. A listpack with an ambiguous entry (back_lengths.py) is not compressed,
+so a snapshot need not look for one in a frame.
 
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
 nothing is open at an end whose node is raw; the first and the last node are not compressed; `nodes[:first]` is room for
@@ -30,6 +31,7 @@ from gossamer.base.codec import Codec
 from gossamer.base.intrinsics import detached, heap_copy, lent, prefetch_item, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.list_nodes import (
     ENTRY_OVERHEAD_BYTES,
     LISTPACK_OVERHEAD_BYTES,
@@ -258,7 +260,11 @@ class Quicklist:
         depth: i64 = compressor.depth
         for at in range(max(start, self.first + depth), min(stop, i64(len(self.nodes)) - depth)):
             node = self.nodes[at]
-            if node.codec is None and node.size == len(node.data):
+            if (
+                node.codec is None
+                and node.size == len(node.data)
+                and (node.raw or not is_ambiguous(node.data))
+            ):
                 frame = compressor.compress(node.data)
                 if frame is not None:
                     self.set_form(node, frame, compressor.codec)

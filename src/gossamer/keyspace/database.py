@@ -1169,6 +1169,12 @@ class Database:
     def is_found_compressed(self) -> bool:
         return self.compressed.count > 0 and is_compressed(self.table)
 
+    def found_frame_bytes(self, key: bytes) -> i64:
+        """The size of the value at the cursor if it is compressed; otherwise 0."""
+        if is_interpreted():
+            self.check_cursor(key)
+        return self.table.found_length() if self.is_found_compressed() else i64(0)
+
     def found_kind(self) -> i64:
         """The kind that the entry at the cursor has without compression."""
         return own_kind(self.table) if self.is_found_compressed() else self.table.at_meta & META_KIND

@@ -104,6 +104,13 @@ class Keyspace:
                 total += self.databases[i].used_bytes()
         return total
 
+    def saved_bytes(self) -> i64:
+        """How much more memory the data would take without compression."""
+        total: i64 = 0
+        for database in self.databases:
+            total += database.compressed.saved_bytes
+        return total
+
     def protected_keys(self) -> i64:
         """Number of keys in all databases that are protected from eviction."""
         total: i64 = 0

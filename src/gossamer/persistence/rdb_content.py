@@ -179,7 +179,7 @@ class RdbEncoder(Encoder):
         writer.aux(b"valkey-ver" if compat.is_valkey else b"redis-ver", compat.version)
         writer.aux(b"redis-bits", b"64")
         writer.aux(b"ctime", str(int(self.now_s)).encode())
-        writer.aux(b"used-mem", str(int(keyspace.used_bytes())).encode())
+        writer.aux(b"used-mem", str(int(keyspace.used_bytes() + keyspace.saved_bytes())).encode())
         aux = content.replication_aux
         if not aux and content.find_replication_aux is not None and not self.aof_base:
             aux = content.find_replication_aux()

@@ -99,6 +99,8 @@ class ProcessInfo:
         overhead += int(memory.scripts_bytes + memory.sources_bytes())
         if memory.engine.state.weighted is not None:
             overhead += int(memory.engine.state.weighted.used_bytes())
+        if memory.engine.state.compressor is not None:
+            overhead += int(memory.engine.state.compressor.used_bytes())
         dataset = max(0, used - overhead)
         system = self.system_bytes
         info_fields[b"mem_allocator"] = self.allocator
@@ -139,7 +141,7 @@ class ProcessInfo:
 
 def add_compression(info_fields: InfoFields, compression: Compression, used: int) -> None:
     compressor = compression.compressor
-    uncompressed = used + int(compression.saved_bytes())
+    uncompressed = used + int(compression.keyspace.saved_bytes())
     dictionaries = compressor.dictionaries
     info_fields[b"value_compression"] = b"yes" if compressor.is_on else b"no"
     info_fields[b"used_memory_uncompressed"] = uncompressed

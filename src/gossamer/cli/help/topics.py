@@ -31,7 +31,7 @@ TOPICS: Final = REFERENCE | TASKS
 # Other words that `gossamer help` accepts for a topic.
 ALIASES: Final = {
     **dict.fromkeys(("tls", "ssl", "auth", "password", "passwords", "users"), "security"),
-    **dict.fromkeys(("maxmemory", "eviction"), "memory"),
+    **dict.fromkeys(("maxmemory", "eviction", "compression"), "memory"),
     **dict.fromkeys(("persistence", "aof"), "backups"),
     **dict.fromkeys(("latency", "slowlog"), "slow"),
     **dict.fromkeys(("s3", "sftp"), "stores"),

@@ -20,6 +20,7 @@ from gossamer.engine.observation.command_log import NEVER
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY
 from gossamer.keyspace.compression.background import Compression
 from gossamer.keyspace.compression.dictionaries import zstd_library
+from gossamer.rdb.compression.codecs import builtin_codec
 
 HELP: Final = (
     b"CONFIG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -251,7 +252,8 @@ class EngineSettings:
                 return
             if settings.value_compression:
                 zstd_library()  # so that a refusal leaves nothing behind
-            engine.compression = Compression(engine.keyspace, engine.backends.hooks.new_background())
+            background = engine.backends.hooks.new_background()
+            engine.compression = Compression(engine.keyspace, builtin_codec(), background)
         engine.compression.compressor.is_eager = settings.debug_compress_at_once
         engine.compression.configure(settings.value_compression, settings.list_compress_depth)
 

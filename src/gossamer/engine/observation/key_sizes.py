@@ -74,11 +74,7 @@ class KeySizes:
         """Returns the work that decompressing the value has added."""
         if not database.locate(key):
             return 0
-        work = (
-            int(database.found_bytes(key)) // COMPRESSED_BYTES_PER_WORK
-            if database.is_found_compressed()
-            else 0
-        )
+        work = int(database.found_frame_bytes(key)) // COMPRESSED_BYTES_PER_WORK
         kind = _TYPES.get(database.found_type_name(key))
         if kind is None:
             return work

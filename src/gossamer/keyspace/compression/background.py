@@ -9,6 +9,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
+from gossamer.base.codec import Codec
 from gossamer.base.processes import Background
 from gossamer.datatypes.packed_table import NEVER
 from gossamer.keyspace.compression.compressor import MIN_BYTES, Compressor
@@ -30,9 +31,9 @@ EMPTY_MAX_MS: Final = 10_000  # then an empty server drops its dictionary
 class Compression:
     """The background work of one server. It exists once either directive has been switched on."""
 
-    def __init__(self, keyspace: Keyspace, background: Background | None) -> None:
+    def __init__(self, keyspace: Keyspace, builtin: Codec, background: Background | None) -> None:
         self.keyspace: Keyspace = keyspace
-        self.compressor: Compressor = Compressor(background)
+        self.compressor: Compressor = Compressor(builtin, background)
         self.current_pass: Pass = Pass(keyspace, self.compressor)
         self.pass_us: i64 = 0
         self.next_pass_us: i64 = 0
@@ -62,13 +63,6 @@ class Compression:
         self.current_pass.is_running = False
         compressor.wants_pass = True
         self.next_pass_us = 0
-
-    def saved_bytes(self) -> i64:
-        """How much more memory the data would take without compression."""
-        saved: i64 = -self.compressor.used_bytes()
-        for database in self.keyspace.databases:
-            saved += database.compressed.saved_bytes
-        return saved
 
     def is_converting(self) -> bool:
         return self.current_pass.is_running or self.compressor.wants_pass or self.compressor.is_training()

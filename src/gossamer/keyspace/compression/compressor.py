@@ -8,7 +8,6 @@ from typing import Final, final
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from gossamer.base.build import compiled
 from gossamer.base.codec import Codec, NodeCompressor
 from gossamer.base.intrinsics import address_of
 from gossamer.base.processes import Background
@@ -16,34 +15,17 @@ from gossamer.keyspace.compression.dictionaries import Dictionaries
 from gossamer.keyspace.compression.read_cache import ReadCache
 from gossamer.keyspace.compression.waiting import WaitingPolicy
 from gossamer.keyspace.lazyfree import LazyFree
-from gossamer.rdb.compression.lzf import LzfCodec
 
 MIN_BYTES: Final = 64
 MAX_BYTES: Final = 1 << 20  # a value is compressed in one step, which must take only a few milliseconds
 SAVED_SHARE: Final = 8  # a frame is kept if it saves at least 1/8
-PROBES: Final = 128
-RANDOM_MIN_DISTINCT: Final = 90  # 128 random bytes have about 101 different values; text has under 60
-
-
-@final
-class ZlibCodec(Codec):
-    """Replaces LZF in an interpreted install, where that would take milliseconds for a node."""
-
-    def compress(self, data: bytes) -> bytes:
-        import zlib
-
-        return zlib.compress(data, 1)
-
-    def decompress(self, frame: bytes, size: i64) -> bytes:
-        import zlib
-
-        return zlib.decompress(frame)
+PROBES: Final = 64
+RANDOM_MIN_DISTINCT: Final = 50  # 64 random bytes have about 57 different values, and base64 has 41
 
 
 @final
 class Compressor(NodeCompressor):
-    def __init__(self, background: Background | None) -> None:
-        builtin: Codec = LzfCodec() if compiled() else ZlibCodec()
+    def __init__(self, builtin: Codec, background: Background | None) -> None:
         super().__init__(builtin)
         self.builtin: Codec = builtin  # for `list-compress-depth` alone
         self.background: Background | None = background

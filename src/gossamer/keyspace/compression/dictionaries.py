@@ -102,7 +102,7 @@ class Training(BackgroundTask):
         try:
             # With `k` and `d` given, the library does not search for them, which would take 40 times as long.
             self.content = self.library.train_dictionary(
-                CONTENT_BYTES, self.samples, k=200, d=8, f=17, level=1, split_point=1.0, steps=1
+                CONTENT_BYTES, self.samples, k=700, d=8, f=17, level=1, split_point=1.0, steps=1
             ).as_bytes()
         except (self.library.ZstdError, MemoryError):
             self.content = b""

@@ -18,7 +18,6 @@ from librt.strings import BytesWriter, read_i32_be, read_i64_be
 from librt.vecs import vec
 from mypy_extensions import i32, i64, u8
 
-from gossamer.base.codec import Codec
 from gossamer.base.errors import CorruptError
 from gossamer.base.intrinsics import common_length, load, repeat_span, write_number, write_span
 
@@ -158,21 +157,6 @@ class Compressor:
             return None
         _write_literals(writer, data, literal, end)
         return writer.getvalue()
-
-
-@final
-class LzfCodec(Codec):
-    """For the nodes of lists in memory. An RDB file takes such a frame as it is."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.compressor: Compressor = Compressor()
-
-    def compress(self, data: bytes) -> bytes | None:
-        return self.compressor.compress(data, 0, len(data))
-
-    def decompress(self, frame: bytes, size: i64) -> bytes:
-        return decompress(frame, size)
 
 
 def _write_literals(writer: BytesWriter, data: bytes, start: i64, end: i64) -> None:

@@ -26,7 +26,7 @@ from gossamer.datatypes.list_nodes import QuicklistNode, exceeds, packed_node, r
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import Value
-from gossamer.rdb.compression.lzf import LzfCodec
+from gossamer.rdb.compression.codecs import LzfCodec
 from gossamer.rdb.format import (
     COMPRESS_MIN_BYTES,
     QUICKLIST_NODE_PACKED,
@@ -132,7 +132,8 @@ def _write_parts(output: Output, parts: list[QuicklistNode]) -> None:
 
 def _written_nodes(quicklist: Quicklist, at: i64) -> i64:
     """The number of nodes that one node becomes in the file."""
-    if quicklist.nodes[at].size >= LEAST_BYTES and not quicklist.nodes[at].raw:
+    node = quicklist.nodes[at]
+    if node.size >= LEAST_BYTES and not node.raw and node.codec is None:
         data = quicklist.whole_node(at).data
         if is_ambiguous(data):
             return len(_divided(data))
@@ -174,7 +175,7 @@ def _write_frame(output: Output, node: QuicklistNode) -> bool:
     """Write a node as it is stored, if _write_node() would compress it to the same bytes."""
     if not isinstance(node.codec, LzfCodec) or output.compressor is None:
         return False
-    if node.raw or not COMPRESS_MIN_BYTES <= node.size < LEAST_BYTES:
+    if node.raw or node.size < COMPRESS_MIN_BYTES:
         return False
     output.length(QUICKLIST_NODE_PACKED)
     output.lzf_string(node.data, node.size)
