@@ -8,8 +8,9 @@ from hypothesis import HealthCheck, Phase, given, settings
 from conformance.arguments import Snippet
 from conformance.catalog import CAMPAIGN, EXAMPLES, GROUPS, load
 from conformance.conftest import Pair
-from conformance.differential import assert_same
+from conformance.differential import ProcessTarget, assert_same
 from conformance.releases import BY_NAME, RELEASES
+from support.servers import COMPRESSED_AT_ONCE, NO_MODULES, start_gossamer
 
 pytestmark = pytest.mark.peers
 
@@ -29,6 +30,22 @@ CASES = [
 def test_random_sequences_answer_as_the_real_server_does(
     name: str, protocol: int, compat: str, targets: Pair
 ) -> None:
+    compare(name, protocol, compat, targets)
+
+
+@pytest.fixture(scope="module")
+def compressing():
+    with start_gossamer("redis:8.8", *NO_MODULES, *COMPRESSED_AT_ONCE) as server:
+        yield ProcessTarget(server, "gossamer with compression")
+
+
+@pytest.mark.sample(6)
+@pytest.mark.parametrize("name", [name for name in GROUPS if BY_NAME["redis:8.8"].has(load(name).only)])
+def test_they_also_do_with_every_value_compressed(name: str, targets: Pair, compressing) -> None:
+    compare(name, 2, "redis:8.8", lambda compat: (compressing, targets(compat)[1]))
+
+
+def compare(name: str, protocol: int, compat: str, targets: Pair) -> None:
     group = load(name)
     targets(compat)
 

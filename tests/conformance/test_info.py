@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from conformance.releases import RELEASES
-from support.servers import ServerAbsent, ServerPool, ServerProcess, start_gossamer, wait_until
+from support.servers import COMPRESSES, ServerAbsent, ServerPool, ServerProcess, start_gossamer, wait_until
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
@@ -18,11 +18,14 @@ SECTIONS = [
     "errorstats", "modules", "threads", "keysizes", "tls", "scriptingengines",
 ]  # fmt: skip
 KEPT_IN_72 = ("client_query_buffer_limit_disconnections", "client_output_buffer_limit_disconnections")
+COMPRESSION_FIELDS = """value_compression used_memory_uncompressed used_memory_uncompressed_human compressed_keys
+    compression_dictionaries compression_pending_bytes compression_cache_bytes compression_in_progress"""
 OWN_FIELDS = (
     "rdb_current_bgsave_type",
     "rdb_last_bgsave_type",
     "aof_current_rewrite_type",
     "aof_last_rewrite_type",
+    *(COMPRESSION_FIELDS.split() if COMPRESSES else ()),
 )
 REQUESTS = [[section] for section in SECTIONS] + [
     [],

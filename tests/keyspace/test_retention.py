@@ -48,6 +48,9 @@ class Cache:
         assert not reply.startswith(b"-"), reply
         return reply
 
+    def value(self, size):
+        return bytes(size)
+
     def limit(self, room_bytes):
         self.room_bytes = room_bytes
         self.call("CONFIG", "SET", "maxmemory", room_bytes)
@@ -79,7 +82,7 @@ class Cache:
                 self.call("RPUSH", key, bytes(size // 10))
             self.call("EXPIRE", key, TTL_S)
         else:
-            self.call("SET", key, bytes(size), "EX", TTL_S)
+            self.call("SET", key, self.value(size), "EX", TTL_S)
         self.call("SELECT", 0)
         self.used(key, db)
 
@@ -92,7 +95,7 @@ class Cache:
         self.clock.advance_ms(step_ms)
         key = f"{self.prefix}{number}"
         if self.call("STRLEN", key) == b":0\r\n":
-            self.call("SET", key, bytes(self.size), "EX", TTL_S)
+            self.call("SET", key, self.value(self.size), "EX", TTL_S)
         self.used(key)
 
     def run(self, lifetimes, size=1000, db=0, is_list=False, every=50):
@@ -229,3 +232,25 @@ def test_a_small_database_is_evicted_if_the_large_one_is_protected():
     for number in range(20):
         cache.write(str(number), 400_000, db=1)
         assert cache.keyspace.used_bytes() <= 10**6
+
+
+class CompressingCache(Cache):
+    """Its values have the given size once they are compressed, and three times that while they wait."""
+
+    def value(self, size):
+        return self.rng.randbytes(size) + bytes(2 * size)
+
+    def read(self, number):
+        super().read(number)
+        compression, used = self.engine.compression, self.keyspace.used_bytes()
+        if compression.tick(self.clock.now_us(), used, False):
+            compression.run_slice(self.clock, used)
+
+
+@pytest.mark.slow
+def test_a_fresh_key_stays_as_long_among_compressed_values():
+    cache = CompressingCache()
+    cache.call("CONFIG", "SET", "value-compression", "yes")
+    cache.run(5)
+    assert cache.keyspace.databases[0].compressed.count > 0.7 * RESIDENT
+    assert cache.least_share() >= 0.25
