@@ -913,13 +913,13 @@ class Database:
         table = self.table
         kind: i64 = table.at_meta & META_KIND
         if kind == KIND_OBJECT:
-            if self.is_found_compressed():
-                if own_kind(table) <= KIND_LAST_STRING:
-                    raise CommandError(WRONGTYPE)
-                return decode_packed(own_kind(table), self.found_payload(), self.state)
-            held = table.found_object()
-            assert isinstance(held, Value)
-            return held.unpacked() if isinstance(held, PackedStream) else held
+            if table.at_meta & META_OBJECT:
+                held = table.found_object()
+                if isinstance(held, Value):
+                    return held.unpacked() if isinstance(held, PackedStream) else held
+            if own_kind(table) <= KIND_LAST_STRING:
+                raise CommandError(WRONGTYPE)
+            return decode_packed(own_kind(table), self.found_payload(), self.state)
         if table.at_meta & META_OBJECT and not self.state.has_child:
             return decode_packed(kind, table.overflow.strings[table.found_reference()], self.state)
         return decode_packed(kind, table.found_payload(), self.state)
@@ -1081,7 +1081,10 @@ class Database:
         if kind == KIND_OBJECT:
             self.record_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
         else:
-            self.replace_found_payload(key, kind, packed, expire_ms)
+            if len(packed) < self.state.compressed_min_bytes:
+                self.table.replace_found(kind, packed, expire_ms)
+            else:
+                self.replace_found_payload(key, kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED and same_kind and isinstance(value, TimedValue):
                 # This touches the schedule only if a field now expires earlier than before.
                 self.timed_hashes.schedule(key, value)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).parents[2]
 NOT_OF_THE_SERVER = {"__main__.py", "cli", "fakeredis", "ops", "pyinstaller", "testing", "web"}
-IMPORTED_BY_NAME = ["faiss", "lupa.lua51", "lupa.luajit21", "re2"]
+IMPORTED_BY_NAME = ["faiss", "lupa.lua51", "lupa.luajit21", "re2", "zstandard"]
 
 
 def server_files(*suffixes: str) -> list[Path]:

@@ -63,6 +63,7 @@ class Compression:
         self.current_pass.is_running = False
         compressor.wants_pass = True
         self.next_pass_us = 0
+        self.ceiling_bytes = NEVER
 
     def is_converting(self) -> bool:
         return self.current_pass.is_running or self.compressor.wants_pass or self.compressor.is_training()
@@ -98,7 +99,10 @@ class Compression:
         has_room: bool = current.room_bytes > self.keyspace.state.limits.maxmemory_bytes // 8
         if current.lacked_room and has_room and not current.is_running:
             compressor.wants_pass = True
-        if not is_loading and now_us >= self.next_pass_us:
+        if is_loading:
+            self.next_pass_us = 0
+            self.ceiling_bytes = NEVER
+        elif now_us >= self.next_pass_us:
             self.start_wanted_pass()
         return waiting.ordinary_bytes + waiting.busy_bytes > 0 or current.is_running
 
@@ -106,7 +110,6 @@ class Compression:
         if self.compressor.wants_pass and not self.current_pass.is_running:
             self.current_pass.start()
             self.pass_us = 0
-            self.ceiling_bytes = NEVER
 
     def run_slice(self, clock: Clock, used_bytes: i64) -> bool:
         """Work for half as long as the time since the last slice. Returns whether more can be done now.
@@ -167,7 +170,7 @@ class Compression:
         """Compress before keys are evicted or, as the last resort, before a write is refused.
 
         Returns the size that is then to be compared with `maxmemory`. While work remains, an excess is tolerated: 1/32
-        of `maxmemory` above the lowest size since that work began.
+        of `maxmemory` above the lowest size since the last load or change of a setting.
         """
         compressor = self.compressor
         waiting = compressor.waiting

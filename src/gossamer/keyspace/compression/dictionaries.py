@@ -97,6 +97,7 @@ class Training(BackgroundTask):
         del samples[::TESTED_SHARE]
         self.samples: list[bytes] = samples
         self.content: bytes = b""  # stays empty if the samples yield no dictionary
+        self.is_discarded: bool = False
 
     def run(self) -> None:
         try:
@@ -106,6 +107,15 @@ class Training(BackgroundTask):
             ).as_bytes()
         except (self.library.ZstdError, MemoryError):
             self.content = b""
+        if self.is_discarded:
+            self.discard()
+
+    def discard(self) -> None:
+        """Drop all pieces of values, because the thread keeps its last task."""
+        self.is_discarded = True
+        self.samples = []
+        self.tested = []
+        self.content = b""
 
 
 @final
@@ -186,6 +196,7 @@ class Dictionaries:
             if size < best_bytes - best_bytes // 10 or self.is_eager:
                 best, best_bytes = codec, size
         self.expected_percent = 100 * best_bytes // i64(sum([len(sample) for sample in training.tested]))
+        training.discard()
         self.window_bytes = self.window_frame_bytes = 0
         has_changed: bool = best is not self.current
         self.gap_bytes = i64(GAP_MIN_BYTES) if has_changed else min(2 * self.gap_bytes, i64(GAP_MAX_BYTES))
@@ -209,6 +220,8 @@ class Dictionaries:
         """Forget the samples, and compress without a dictionary until the next trial."""
         self.current.compressing = None
         self.current = self.untrained
+        if self.training is not None:
+            self.training.discard()
         self.training = None
         self.samples = []
         self.sampled_bytes = 0

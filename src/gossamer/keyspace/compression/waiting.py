@@ -10,7 +10,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.datatypes.buckets import reference_bytes
-from gossamer.datatypes.packed_table import PackedTable, sweep
+from gossamer.datatypes.packed_table import NEVER, PackedTable, sweep
 from gossamer.datatypes.strings import BUFFER_MIN_BYTES
 from gossamer.keyspace.lazyfree import LazyFree
 
@@ -28,6 +28,7 @@ WAITING_MAX_BYTES: Final = 128 << 20
 CREATED_MAX_BYTES: Final = 8 << 20  # most new values are not written again soon
 RESERVED_SHARE: Final = 32  # 1/32 of `maxmemory` may wait even in a full server
 BUSY_MIN_BYTES: Final = 32 << 10
+BUSY_SHARE: Final = 8
 KEY_BYTES: Final = 32  # a listed key's memory, without its name
 SWEPT_BUCKETS: Final = 4096
 
@@ -99,7 +100,8 @@ class WaitingKeys:
 class WaitingLists:
     """The waiting keys of one database. A large value that was written again while it waited is busy.
 
-    Expanding such a value for each write would take milliseconds, so only a refusal of writes ends its wait early.
+    Expanding such a value for each write would take milliseconds, so only a refusal of writes ends its wait early. In a
+    full server, at most 1/BUSY_SHARE of `maxmemory` is busy.
     """
 
     def __init__(self) -> None:
@@ -120,11 +122,13 @@ class WaitingPolicy:
         self.busy_bytes: i64 = 0
         self.tables_bytes: i64 = 0
         self.reserved_bytes: i64 = WAITING_MAX_BYTES
+        self.busy_limit_bytes: i64 = 0  # in a full server
         self.room_bytes: i64 = 0  # an estimate of the memory that is not needed soon
 
     def measure(self, maxmemory_bytes: i64, used_bytes: i64) -> None:
         self.reserved_bytes = WAITING_MAX_BYTES
         self.room_bytes = WAITING_MAX_BYTES
+        self.busy_limit_bytes = maxmemory_bytes // BUSY_SHARE if maxmemory_bytes > 0 else NEVER
         if maxmemory_bytes > 0:
             self.reserved_bytes = min(maxmemory_bytes // RESERVED_SHARE, i64(WAITING_MAX_BYTES))
             self.room_bytes = maxmemory_bytes - maxmemory_bytes // 8 - used_bytes
@@ -151,10 +155,15 @@ class WaitingPolicy:
         if 0 < ttl_ms <= SHORT_TTL_MS:
             wait_ms = max(wait_ms, ttl_ms + QUIET_MS // 4)
         self.count(lists, -1)
-        is_busy: bool = size >= BUSY_MIN_BYTES and (lists.ordinary.remove(key) or lists.busy.contains(key))
-        if is_busy:
+        is_rewritten: bool = size >= BUSY_MIN_BYTES and (
+            lists.ordinary.remove(key) or lists.busy.contains(key)
+        )
+        busy_bytes: i64 = self.busy_bytes + lists.busy.bytes + size
+        if is_rewritten and (self.room_bytes > 0 or busy_bytes <= self.busy_limit_bytes):
             lists.busy.put(key, size, self.now_ms + wait_ms)
         else:
+            if is_rewritten:
+                lists.busy.remove(key)
             lists.ordinary.put(key, size, self.now_ms + wait_ms)
         self.count(lists, 1)
 
