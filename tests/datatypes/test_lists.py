@@ -166,6 +166,7 @@ class Walk:
             open_elements = quick.front if position == 0 else []
             open_elements = open_elements + (quick.back if position == len(nodes) - 1 else [])
             assert node.count > 0
+            assert node.codec is None or not open_elements
             data = node.content()
             if node.raw:
                 assert (node.count, node.size, open_elements) == (1, len(data), [])
@@ -174,7 +175,6 @@ class Walk:
                 size = len(data) + sum(listpack.encoded_size(element) for element in open_elements)
                 assert size == node.size
         assert quick.saved_bytes == sum(node.size - len(node.data) for node in nodes if node.codec)
-        assert not nodes or (nodes[0].codec is None and nodes[-1].codec is None)
 
 
 @pytest.mark.sample(len(FILLS))
@@ -201,7 +201,9 @@ def test_a_compressed_list_has_the_same_nodes_and_all_inner_ones_compressed(comp
     compressor.cache.limit_bytes = 1 << 20
     walk, plain = (Walk(random.Random(f"{fill} {depth}"), each) for each in (limits, limits_of(compat, fill)))
     most_saved = 0
-    for _ in range(200):
+    for turn in range(200):
+        if turn % 3 == 0 and walk.value.quicklist:
+            walk.value.quicklist.compress_ends(compressor)
         for each in (walk, plain):
             each.step()
             each.check_invariants()

@@ -81,11 +81,16 @@ def test_a_restart_a_replay_of_the_aof_and_a_full_sync_compress_as_they_load():
 def test_large_values_that_are_written_repeatedly_are_compressed_before_a_key_is_evicted(command):
     pages = [b"".join(map(order, range(n, n + 3000, 60))) for n in range(10)]
     count = 2 * LIMIT // len(pages[0])
-    with ServerProcess("gossamer", [*SETTINGS, "--maxmemory-policy", "allkeys-lru"]) as server:
+    settings = [*SETTINGS, "--maxmemory-policy", "allkeys-lru", "--appendonly", "yes"]
+    with ServerProcess("gossamer", settings) as server:
         with server.client() as client:
             for n, turn in itertools.product(range(count), range(4)):
                 client.call(command, n, b"!" if command == "APPEND" and turn else pages[n % 10])
         assert server.value("DBSIZE") == count
+        server.terminate()
+        server.start()
+        assert server.value("SET", "one more", 1) == b"OK" and server.value("DBSIZE") == count + 1
+        assert int(server.info("memory")["used_memory_peak"]) < LIMIT * 1.25
         assert server.value("GET", 3) == pages[3] + b"!!!" * (command == "APPEND")
 
 

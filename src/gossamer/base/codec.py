@@ -25,7 +25,7 @@ class Codec:
 
 
 class NodeCompressor:
-    """Compresses the inner nodes of lists."""
+    """Compresses the nodes of lists."""
 
     def __init__(self, codec: Codec) -> None:
         self.codec: Codec = codec  # of the frame that compress() has returned last

@@ -2,7 +2,7 @@
 
 A node holds a listpack or, if it is "raw", one large element as it is. The few elements at either end of a list are
 "open": they count as part of the first or last node, but are held unpacked in a Python list.
-An inner node may be compressed.
+A node without open elements may be compressed.
 """
 
 from typing import Final, final

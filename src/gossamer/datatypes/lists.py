@@ -174,7 +174,7 @@ class List(Value):
             self.grown = False
         if node.size <= PACKED_MAX_BYTES // 2:
             quicklist.settle()
-            self.lp = node.data
+            self.lp = quicklist.expanded(quicklist.first).data
             self.quicklist = None
 
     def fits_listpack(self, node: QuicklistNode, divisor: i64) -> bool:
@@ -196,7 +196,7 @@ class List(Value):
             self.grown = False
             if node.size <= PACKED_MAX_BYTES:
                 quicklist.settle()
-                self.lp = node.data
+                self.lp = quicklist.expanded(quicklist.first).data
                 self.quicklist = None
 
     # -- the ends -----------------------------------------------------------------------------------------

@@ -13,12 +13,12 @@ they belong to the first and to the last node, whose `count` and `size` include 
 max_unpacked() elements, the inner three quarters are packed ("sealed") into its node at once; when it is empty,
 up to half of that maximum are unpacked from its node.
 
-With `limits.compressor`, a node is compressed when enough others lie between it and either end. A read leaves it so; a
-change decompresses it, and compresses it again. A listpack with an ambiguous entry (back_lengths.py) is not compressed,
-so a snapshot need not look for one in a frame.
+With `limits.compressor`, a node is compressed when enough others lie between it and either end, or by compress_ends().
+A read leaves it so. A change decompresses it, and compresses it again unless it is near an end. A listpack with an
+ambiguous entry (back_lengths.py) is not compressed, so a snapshot need not look for one in a frame.
 
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
-nothing is open at an end whose node is raw; the first and the last node are not compressed; `nodes[:first]` is room for
+nothing is open at an end whose node is raw or compressed; `nodes[:first]` is room for
 new first nodes.
 """
 
@@ -27,7 +27,7 @@ from typing import Final, final
 from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.codec import Codec
+from gossamer.base.codec import Codec, NodeCompressor
 from gossamer.base.intrinsics import detached, heap_copy, lent, prefetch_item, write_number
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
@@ -159,8 +159,6 @@ class Quicklist:
                 self.first = 0
         else:
             del self.nodes[start:stop]
-        if self.limits.compressor is not None:
-            self.expand_ends(self.limits.compressor.depth)
 
     def put_data(self, at: i64, lp: bytes, count: i64) -> None:
         """Give the node at `at`, which has no open elements, another content; an empty one drops the node."""
@@ -241,17 +239,6 @@ class Quicklist:
             self.set_form(node, node.content(), None)
         return node
 
-    def expand_ends(self, depth: i64) -> None:
-        """After nodes were dropped: expand those at the ends, and those that are now just within the depth."""
-        last: i64 = i64(len(self.nodes)) - 1
-        if last < self.first:
-            return
-        self.expanded(self.first)
-        self.expanded(last)
-        if 1 < depth <= self.node_count():
-            self.expanded(self.first + depth - 1)
-            self.expanded(last - depth + 1)
-
     def compress_inner(self, start: i64, stop: i64) -> None:
         """Compress those of `nodes[start:stop]` that are far enough from the ends. The range may exceed the list."""
         compressor = self.limits.compressor
@@ -259,15 +246,30 @@ class Quicklist:
             return
         depth: i64 = compressor.depth
         for at in range(max(start, self.first + depth), min(stop, i64(len(self.nodes)) - depth)):
-            node = self.nodes[at]
-            if (
-                node.codec is None
-                and node.size == len(node.data)
-                and (node.raw or not is_ambiguous(node.data))
-            ):
-                frame = compressor.compress(node.data)
-                if frame is not None:
-                    self.set_form(node, frame, compressor.codec)
+            self.compress_node(self.nodes[at], compressor)
+
+    def compress_node(self, node: QuicklistNode, compressor: NodeCompressor) -> None:
+        if node.codec is None and node.size == len(node.data) and (node.raw or not is_ambiguous(node.data)):
+            frame = compressor.compress(node.data)
+            if frame is not None:
+                self.set_form(node, frame, compressor.codec)
+
+    def ends_bytes(self) -> i64:
+        """The size of what compress_ends() would compress."""
+        if self.node_count() == 0:
+            return 0
+        first = self.nodes[self.first]
+        last = self.nodes[len(self.nodes) - 1]
+        size: i64 = first.size if first.codec is None else i64(0)
+        return size + last.size if last.codec is None and last is not first else size
+
+    def compress_ends(self, compressor: NodeCompressor) -> None:
+        """For a list that is not in use. The next push or pop expands its node."""
+        self.settle()
+        if self.node_count() > 0:
+            self.compress_node(self.nodes[self.first], compressor)
+        if self.node_count() > 1:
+            self.compress_node(self.nodes[len(self.nodes) - 1], compressor)
 
     def compress_next_inner(self, at_front: bool) -> None:
         """Compress the node that a new one has moved away from that end."""
@@ -306,6 +308,8 @@ class Quicklist:
                 return
             self.add_first_node(packed_node(listpack.EMPTY))
         node = self.nodes[self.first]
+        if node.codec is not None:
+            self.expanded(self.first)
         entry: i64 = listpack.encoded_size(element)
         node.count += 1
         node.size += entry
@@ -331,6 +335,8 @@ class Quicklist:
                 return
             self.add_last_node(packed_node(listpack.EMPTY))
         node = self.nodes[len(self.nodes) - 1]
+        if node.codec is not None:
+            self.expanded(len(self.nodes) - 1)
         entry: i64 = listpack.encoded_size(element)
         node.count += 1
         node.size += entry
@@ -346,9 +352,9 @@ class Quicklist:
         node = self.nodes[self.first]
         if node.raw:
             self.drop_nodes(self.first, self.first + 1)
-            return node.data
+            return node.data if node.codec is None else node.content()
         if len(self.front) == 0:
-            self.open_front(node)
+            self.open_front(self.expanded(self.first))
         element = self.front.pop()
         self.record_popped(node, element)
         if node.count == 0:
@@ -361,9 +367,9 @@ class Quicklist:
         node = self.nodes[last]
         if node.raw:
             self.drop_nodes(last, last + 1)
-            return node.data
+            return node.data if node.codec is None else node.content()
         if len(self.back) == 0:
-            self.open_back(node)
+            self.open_back(self.expanded(last))
         element = self.back.pop()
         self.record_popped(node, element)
         if node.count == 0:

@@ -81,11 +81,15 @@ class Cron:
 
     def compress(self) -> int:
         """Run a slice of compression; returns the ms until the next, or -1 to wait for the next tick."""
-        engine = self.engine
-        self.is_compressing = False
-        if engine.compression is not None and not engine.loop_state.runs_command():
-            self.is_compressing = engine.compression.run_slice(engine.clock, self.memory.used_bytes())
+        self.is_compressing = False  # also if the slice raises an exception
+        self.is_compressing = self.compress_slice()
         return 1 if self.is_compressing else -1
+
+    def compress_slice(self) -> bool:
+        engine = self.engine
+        if engine.compression is None or engine.loop_state.runs_command():
+            return False
+        return engine.compression.run_slice(engine.clock, self.memory.used_bytes())
 
     def free(self) -> int:
         """Run a lazy-free step; returns the ms until the next run."""

@@ -616,6 +616,8 @@ class Database:
                 isinstance(value, Set) and (value.scheduled_ms != 0 or value.expiring() > 0)
             ):
                 self.timed_hashes.schedule(key, value)
+            elif self.state.compressor is not None and isinstance(value, List):
+                self.record_list_write(key, value, REPLACED)
             if self.is_due_for_packing(value) or (
                 value.accounted <= SHRUNK_BYTES and value.return_to_compact()
             ):
@@ -1132,6 +1134,7 @@ class Database:
             self.state.lazyfree.make_room(value.accounted)
         if isinstance(value, List):
             self.account_saving(value, value.saved_bytes())
+            self.record_list_write(key, value, CREATED)
         if isinstance(value, Stream):
             self.held_streams += 1
             self.stream_objects.add(value)
@@ -1215,7 +1218,7 @@ class Database:
         lists = self.compressed.waiting
         ttl_ms: i64 = expire_ms - self.state.now_ms if expire_ms != 0 else i64(0)
         if not lists.contains(key):
-            if not compressor.waiting.has_room(size, how, ttl_ms):
+            if not compressor.waiting.admits(key, size, how, ttl_ms):
                 return False
             if compressor.looks_random(payload):
                 return True
@@ -1241,6 +1244,20 @@ class Database:
             if not self.waits(key, size, self.table.at_expire, PATCHED, b""):
                 self.compress_found(key)
 
+    def record_list_write(self, key: bytes, value: List, how: i64) -> None:
+        """Its end nodes wait as a value does. They are most of a list of a few nodes."""
+        compressor = self.state.compressor
+        quicklist = value.quicklist
+        if compressor is not None and compressor.includes_ends and quicklist is not None:
+            if not self.waits(key, min(quicklist.ends_bytes(), i64(MAX_BYTES)), 0, how, b""):
+                self.compress_list_ends(value)
+
+    def compress_list_ends(self, value: List) -> None:
+        compressor = self.state.compressor
+        if compressor is not None and compressor.includes_ends and value.quicklist is not None:
+            value.quicklist.compress_ends(compressor)
+            self.account(value)
+
     def compress_found(self, key: bytes) -> None:
         """Compress the value at the cursor, if the settings ask for that and it shrinks."""
         table = self.table
@@ -1248,6 +1265,8 @@ class Database:
         compressor = state.compressor
         kind: i64 = table.at_meta & META_KIND
         held = table.found_object() if kind == KIND_OBJECT and table.at_meta & META_OBJECT else None
+        if isinstance(held, List):
+            self.compress_list_ends(held)
         if compressor is None or (kind == KIND_OBJECT and not isinstance(held, StringBuffer)):
             return
         size: i64 = held.size if isinstance(held, StringBuffer) else table.found_length()

@@ -69,6 +69,9 @@ class ServerLoopHooks(LoopHooks):
             server.free_memory()
         if server.engine.state.lazyfree.is_urgent():
             server.loop.make_due(server.cron.free)
+        compression = server.engine.compression
+        if compression is not None and compression.is_urgent():
+            server.cron.compress_slice()
         server.allocator.after_evictions()
         failover = server.replication.role.failover
         if failover.state == WAITS_FOR_SYNC:

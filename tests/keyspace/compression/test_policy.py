@@ -49,16 +49,33 @@ def test_a_value_stays_uncompressed_while_it_is_written_and_is_compressed_after_
 
 
 def test_a_large_bitmap_waits_longer_and_is_not_compressed_to_spare_a_key_from_eviction():
-    server = Compressing(maxmemory="2mb", maxmemory_policy="allkeys-lru")
+    server = Compressing(maxmemory="8mb", maxmemory_policy="allkeys-lru")
     for offset in (4_000_000, 7):
         server.do("SETBIT", "bitmap", offset, 1)
     server.wait_ms(3000)
-    compression, limit = server.engine.compression, 2 << 20
+    compression, limit = server.engine.compression, 8 << 20
     assert compression.make_room(limit + 1, server.clock, False) > limit and not server.is_compressed(
         "bitmap"
     )
     assert compression.make_room(limit + 1, server.clock, True) < limit and server.is_compressed("bitmap")
     assert server.do("BITCOUNT", "bitmap") == 2
+
+
+def test_the_ends_of_a_list_are_compressed_while_it_is_not_written():
+    server = Compressing()
+    server.do("RPUSH", "feed", *map(order, range(14)))
+    plain = server.do("MEMORY", "USAGE", "feed")
+    server.wait_ms(1200)
+    resting = server.do("MEMORY", "USAGE", "feed")
+    assert resting < plain / 2 and server.do("LRANGE", "feed", 0, -1) == [*map(order, range(14))]
+    for number in range(14, 17):
+        server.do("RPUSH", "feed", order(number))
+        server.wait_ms(500)
+        assert server.do("MEMORY", "USAGE", "feed") > resting + 3000
+    assert server.do("LPOP", "feed") == order(0)
+    server.wait_ms(1200)
+    assert server.do("MEMORY", "USAGE", "feed") < resting + 1500
+    server.check_totals()
 
 
 def test_a_value_with_a_short_ttl_is_never_compressed_unless_it_outlives_that():
@@ -123,6 +140,18 @@ def test_a_new_shape_gets_a_new_dictionary_and_each_is_freed_with_its_last_value
     server.do("FLUSHDB")
     server.wait_ms(10_500)
     assert trained(server) == []
+
+
+@pytest.mark.slow
+def test_data_that_keeps_drifting_does_not_collect_dictionaries():
+    def drifting(number):
+        """A part of each value is the same in 600 neighbors."""
+        return order(number) + random.Random(number // 600).randbytes(60).hex().encode()
+
+    server = Compressing()
+    server.fill("order", drifting, 14_000)
+    server.wait_ms(1500)
+    assert len(trained(server)) <= 3 and server.holds("order", drifting, 14_000)
 
 
 @pytest.mark.slow

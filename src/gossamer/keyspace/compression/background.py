@@ -20,7 +20,7 @@ from gossamer.keyspace.keyspace import Keyspace
 
 SLICE_US: Final = 500
 SLICE_MAX_US: Final = 4000
-PAUSE_FACTOR: Final = 10  # after a pass, the next waits this many times as long as its steps took
+PAUSE_FACTOR: Final = 5  # after a pass, the next waits this many times as long as its steps took
 TOLERATED_SHARE: Final = 32  # memory may exceed `maxmemory` by 1/32 while compression is still freeing some
 CACHE_MIN_BYTES: Final = 4 << 20
 CACHE_SHARE: Final = 32  # of the used memory
@@ -55,6 +55,7 @@ class Compression:
             compressor.is_on = is_on
             compressor.start_over()
         compressor.depth = max(list_depth, i64(1)) if is_on else list_depth
+        compressor.includes_ends = is_on and list_depth == 0
         if compressor.dictionaries is not None:
             compressor.dictionaries.is_eager = compressor.is_eager
         smallest: i64 = i64(1) if compressor.is_eager else i64(MIN_BYTES)
@@ -75,6 +76,8 @@ class Compression:
         limit: i64 = self.keyspace.state.limits.maxmemory_bytes
         waiting = self.compressor.waiting
         waiting.measure(limit, used_bytes)
+        if self.compressor.dictionaries is not None:
+            self.compressor.dictionaries.data_bytes = used_bytes
         cache = self.compressor.cache
         cache.limit_bytes = min(waiting.reserved_bytes, i64(CACHE_MIN_BYTES)) + used_bytes // CACHE_SHARE
         cache.large_limit_bytes = max(cache.limit_bytes, min(waiting.room_bytes, i64(WAITING_MAX_BYTES)))
@@ -106,6 +109,10 @@ class Compression:
             self.start_wanted_pass()
         return waiting.ordinary_bytes + waiting.busy_bytes > 0 or current.is_running
 
+    def is_urgent(self) -> bool:
+        """Whether the next slice should not wait for its timer. Replicated and replayed writes skip make_room()."""
+        return self.has_spare_waiting(False)
+
     def start_wanted_pass(self) -> None:
         if self.compressor.wants_pass and not self.current_pass.is_running:
             self.current_pass.start()
@@ -124,8 +131,9 @@ class Compression:
         now_us: i64 = started_us
         has_more: bool = True
         while has_more and now_us < until_us:
+            ordinary_ms: i64 = NEVER if waiting.has_too_many() else waiting.now_ms
             has_more = (
-                self.end_wait(NEVER if waiting.is_over_limit() else waiting.now_ms, waiting.now_ms) >= 0
+                self.end_wait(ordinary_ms, NEVER if waiting.has_too_many_busy() else waiting.now_ms) >= 0
             )
             now_us = clock.now_us()
         if self.current_pass.is_running and not self.keyspace.state.has_child:
@@ -179,8 +187,7 @@ class Compression:
         if compressor.depth == 0:
             return used_bytes
         compressor.end_trial()
-        if compressor.wants_pass and (is_last_resort or clock.now_us() >= self.next_pass_us):
-            self.start_wanted_pass()
+        self.start_wanted_pass()
         if limit != self.limit_bytes:
             self.limit_bytes = limit
             self.ceiling_bytes = NEVER
@@ -195,7 +202,10 @@ class Compression:
         while used_bytes > limit and (now_us < until_us or used_bytes > self.ceiling_bytes):
             if not self.has_spare_waiting(is_last_resort):
                 break
-            freed: i64 = self.end_wait(NEVER, NEVER if is_last_resort else i64(0))
+            freed: i64 = self.end_wait(
+                NEVER if is_last_resort or waiting.has_too_many() else i64(0),
+                NEVER if is_last_resort or waiting.has_too_many_busy() else i64(0),
+            )
             if freed < 0:  # they are in a data set that is still loading
                 break
             used_bytes -= freed
@@ -216,9 +226,7 @@ class Compression:
             return False
         if is_last_resort:
             return waiting.ordinary_bytes + waiting.busy_bytes > 0
-        return waiting.ordinary_bytes > waiting.reserved_bytes
+        return waiting.has_too_many() or waiting.has_too_many_busy()
 
     def can_free(self, is_last_resort: bool) -> bool:
-        if self.has_spare_waiting(is_last_resort) or self.current_pass.is_running:
-            return True
-        return self.compressor.is_training() or (is_last_resort and self.compressor.wants_pass)
+        return self.has_spare_waiting(is_last_resort) or self.is_converting()

@@ -30,6 +30,7 @@ class Compressor(NodeCompressor):
         self.builtin: Codec = builtin  # for `list-compress-depth` alone
         self.background: Background | None = background
         self.is_on: bool = False  # `value-compression`
+        self.includes_ends: bool = False  # the end nodes of a list are compressed when its writes pause
         self.is_eager: bool = False  # for tests: compress every value at once, even if it grows
         self.dictionaries: Dictionaries | None = None
         self.wants_pass: bool = False  # stored values may gain from the current codec

@@ -1,9 +1,12 @@
 """The zstd dictionaries of a server: when one is trained, which one is used, and when one is freed.
 
 A trial collects samples of the next values, trains a dictionary on most of them in a background thread, and compares
-it with the recent dictionaries on the rest. The best one becomes current if it is clearly better. A trial follows when
-`gap_bytes` have been compressed since the last, and 16 times sooner if the compression ratio has changed. Each trial
-without a result doubles the gap. The schedule counts bytes instead of time, so it also holds while a file loads.
+it with the recent dictionaries on the last ones, which stand for the values to come. The best one becomes current if it
+is clearly better. A trial follows when `gap_bytes` have been compressed since the last, and 16 times sooner if the
+compression ratio has changed. The gap doubles with each trial without a result, and with each dictionary in use, so
+data that keeps drifting does not collect dictionaries.
+
+The schedule counts bytes instead of time, so it also holds while a file loads.
 """
 
 from typing import Any, Final, final
@@ -21,6 +24,8 @@ from gossamer.keyspace.garbage import is_last_unshared
 CONTENT_BYTES: Final = 64 << 10
 DICTIONARY_BYTES: Final = 320 << 10  # with the library's tables and a context for decompressing
 DICTIONARIES_MAX: Final = 64
+FREE_DICTIONARIES: Final = 2
+DATA_SHARE: Final = 64  # if the others take over 1/64 of the memory, a further one must be far better
 COMPARED_MAX: Final = 3  # earlier dictionaries in a trial: data often returns to an earlier shape
 SAMPLES_BYTES: Final = 768 << 10
 SAMPLE_MAX_BYTES: Final = 8 << 10
@@ -93,9 +98,9 @@ class Training(BackgroundTask):
     def __init__(self, library: Any, samples: list[bytes]) -> None:
         super().__init__()
         self.library: Any = library
-        self.tested: list[bytes] = samples[::TESTED_SHARE]
-        del samples[::TESTED_SHARE]
-        self.samples: list[bytes] = samples
+        trained = len(samples) - len(samples) // TESTED_SHARE - 1
+        self.samples: list[bytes] = samples[:trained]
+        self.tested: list[bytes] = samples[trained:]
         self.content: bytes = b""  # stays empty if the samples yield no dictionary
         self.is_discarded: bool = False
 
@@ -135,6 +140,7 @@ class Dictionaries:
         self.expected_percent: i64 = 0  # the size of frames beside their values, in the last trial
         self.window_bytes: i64 = 0  # the latest values, which show whether that still holds
         self.window_frame_bytes: i64 = 0
+        self.data_bytes: i64 = 0  # the used memory, which the owner updates
         self.is_eager: bool = False  # for tests: train on few samples, often, and accept every dictionary
 
     def used_bytes(self) -> i64:
@@ -187,25 +193,35 @@ class Dictionaries:
         self.training = None
         others = [codec for codec in self.trained[-COMPARED_MAX - 1 :] if codec is not self.current]
         others.reverse()
-        if training.content and len(self.trained) < DICTIONARIES_MAX:
-            others.append(ZstdCodec(self.library, training.content))
         best = self.current
         best_bytes: i64 = best.stored_bytes(training.tested)
         for codec in others:
             size: i64 = codec.stored_bytes(training.tested)
-            if size < best_bytes - best_bytes // 10 or self.is_eager:
+            if size < best_bytes - best_bytes // 10:
                 best, best_bytes = codec, size
+        if training.content and len(self.trained) < DICTIONARIES_MAX:
+            candidate = ZstdCodec(self.library, training.content)
+            size = candidate.stored_bytes(training.tested)
+            if size < best_bytes - self.least_gain(best_bytes) or self.is_eager:
+                best, best_bytes = candidate, size
         self.expected_percent = 100 * best_bytes // i64(sum([len(sample) for sample in training.tested]))
         training.discard()
         self.window_bytes = self.window_frame_bytes = 0
         has_changed: bool = best is not self.current
-        self.gap_bytes = i64(GAP_MIN_BYTES) if has_changed else min(2 * self.gap_bytes, i64(GAP_MAX_BYTES))
-        self.left_bytes = i64(0) if self.is_eager else self.gap_bytes
+        self.gap_bytes = min(2 * self.gap_bytes, i64(GAP_MAX_BYTES))
         if has_changed:
             self.current = best
             best.is_retired = False
             self.trained = [codec for codec in self.trained if codec is not best] + [best]
+            self.gap_bytes = min(GAP_MIN_BYTES << len(self.trained) - 1, GAP_MAX_BYTES)
+        self.left_bytes = i64(0) if self.is_eager else self.gap_bytes
         return has_changed
+
+    def least_gain(self, stored_bytes: i64) -> i64:
+        """What a new dictionary must save on values of this size, to be worth its memory."""
+        if self.used_bytes() < FREE_DICTIONARIES * DICTIONARY_BYTES + self.data_bytes // DATA_SHARE:
+            return stored_bytes // (8 if self.trained else 16)
+        return stored_bytes * 2 // 5
 
     def free_unused(self) -> None:
         """Free the dictionaries to which no database, list or snapshot refers."""

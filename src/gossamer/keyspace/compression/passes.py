@@ -116,17 +116,17 @@ class Pass:
                     database.set_found_form(own_kind(table), data, frame)
             return
         held = table.found_object() if table.at_meta & META_KIND == KIND_OBJECT else None
+        if position == 0 and not database.compressed.waiting.contains(key):
+            database.compress_found(key)
         if not isinstance(held, List):
-            if not database.compressed.waiting.contains(key):
-                database.compress_found(key)
             return
         quicklist = held.quicklist
         if quicklist is None:
             return
-        at: i64 = quicklist.first + 1
+        at: i64 = quicklist.first
         if position != 0:
             at = max(at, position - LIST_POSITION_BASE + quicklist.shifted)
-        if at < len(quicklist.nodes) - 1:
+        if at < len(quicklist.nodes):
             self.visit_node(quicklist, at)
             database.account(held)
             database.compressed.pass_node = LIST_POSITION_BASE + at + 1 - quicklist.shifted
@@ -139,7 +139,8 @@ class Pass:
             return
         compressor = self.compressor
         depth: i64 = compressor.depth
-        is_wanted: bool = depth > 0 and quicklist.first + depth <= at < i64(len(quicklist.nodes)) - depth
+        is_inner: bool = depth > 0 and quicklist.first + depth <= at < i64(len(quicklist.nodes)) - depth
+        is_wanted: bool = is_inner or compressor.includes_ends
         if self.is_outdated(codec, node.size, is_wanted):
             data = node.content()
             frame = compressor.frame_of(data, False) if is_wanted else None

@@ -11,7 +11,6 @@ from mypy_extensions import i64
 
 from gossamer.datatypes.buckets import reference_bytes
 from gossamer.datatypes.packed_table import NEVER, PackedTable, sweep
-from gossamer.datatypes.strings import BUFFER_MIN_BYTES
 from gossamer.keyspace.lazyfree import LazyFree
 
 # How a value was written.
@@ -100,8 +99,8 @@ class WaitingKeys:
 class WaitingLists:
     """The waiting keys of one database. A large value that was written again while it waited is busy.
 
-    Expanding such a value for each write would take milliseconds, so only a refusal of writes ends its wait early. In a
-    full server, at most 1/BUSY_SHARE of `maxmemory` is busy.
+    Expanding such a value for each write would take milliseconds, so busy values may take 1/BUSY_SHARE of `maxmemory`
+    even while keys are evicted.
     """
 
     def __init__(self) -> None:
@@ -123,6 +122,7 @@ class WaitingPolicy:
         self.tables_bytes: i64 = 0
         self.reserved_bytes: i64 = WAITING_MAX_BYTES
         self.busy_limit_bytes: i64 = 0  # in a full server
+        self.patched_key: bytes | None = None  # the object that admits() was last asked about
         self.room_bytes: i64 = 0  # an estimate of the memory that is not needed soon
 
     def measure(self, maxmemory_bytes: i64, used_bytes: i64) -> None:
@@ -133,27 +133,36 @@ class WaitingPolicy:
             self.reserved_bytes = min(maxmemory_bytes // RESERVED_SHARE, i64(WAITING_MAX_BYTES))
             self.room_bytes = maxmemory_bytes - maxmemory_bytes // 8 - used_bytes
 
-    def is_over_limit(self) -> bool:
-        """Patched values wait even without room, so the others must go early."""
+    def has_too_many(self) -> bool:
+        """Whether some ordinary values must go early: they were admitted while there was more room."""
         return self.ordinary_bytes > (i64(WAITING_MAX_BYTES) if self.room_bytes > 0 else self.reserved_bytes)
 
-    def has_room(self, size: i64, how: i64, ttl_ms: i64) -> bool:
+    def has_too_many_busy(self) -> bool:
+        return self.room_bytes <= 0 and self.busy_bytes > self.busy_limit_bytes
+
+    def admits(self, key: bytes, size: i64, how: i64, ttl_ms: i64) -> bool:
         """Whether a value that is not waiting yet may begin to. `ttl_ms` is 0 without an expire time."""
         self.room_bytes -= size
         total: i64 = self.ordinary_bytes + size
-        if how == PATCHED and size >= BUFFER_MIN_BYTES:
-            return True  # one command may patch it many times
         if how == CREATED and not 0 < ttl_ms <= SHORT_TTL_MS:
             return total <= min(self.reserved_bytes // 4, i64(CREATED_MAX_BYTES))
-        if total + self.busy_bytes > WAITING_MAX_BYTES:
+        if how == PATCHED:
+            if key is self.patched_key:  # one command, such as PFADD, may patch a value many times
+                return True
+            self.patched_key = key
+        is_large: bool = size >= BUSY_MIN_BYTES
+        if total + self.busy_bytes > WAITING_MAX_BYTES and not (is_large and how == PATCHED):
             return False
-        return self.room_bytes > 0 or total <= self.reserved_bytes
+        if self.room_bytes > 0 or total <= self.reserved_bytes:
+            return True
+        return is_large and total + self.busy_bytes - self.reserved_bytes <= self.busy_limit_bytes
 
     def wait(self, lists: WaitingLists, key: bytes, size: i64, how: i64, ttl_ms: i64) -> None:
         """Begin or prolong the wait of a value that was just written."""
         wait_ms: i64 = QUIET_MS + (size // PATCHED_BYTES_PER_MS if how == PATCHED else i64(0))
         if 0 < ttl_ms <= SHORT_TTL_MS:
             wait_ms = max(wait_ms, ttl_ms + QUIET_MS // 4)
+        before: i64 = self.ordinary_bytes + self.busy_bytes
         self.count(lists, -1)
         is_rewritten: bool = size >= BUSY_MIN_BYTES and (
             lists.ordinary.remove(key) or lists.busy.contains(key)
@@ -166,6 +175,7 @@ class WaitingPolicy:
                 lists.busy.remove(key)
             lists.ordinary.put(key, size, self.now_ms + wait_ms)
         self.count(lists, 1)
+        self.room_bytes -= max(self.ordinary_bytes + self.busy_bytes - before, i64(0))
 
     def take(self, lists: WaitingLists, ordinary_before_ms: i64, busy_before_ms: i64) -> bytes | None:
         """End the wait of a key that is due before the time for its list."""
