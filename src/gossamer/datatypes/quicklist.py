@@ -18,8 +18,7 @@ A read leaves it so. A change decompresses it, and compresses it again unless it
 ambiguous entry (back_lengths.py) is not compressed, so a snapshot need not look for one in a frame.
 
 Invariants: no node is empty, except for a moment inside a method; `length` is the sum of the nodes' counts;
-nothing is open at an end whose node is raw or compressed; `nodes[:first]` is room for
-new first nodes.
+nothing is open at an end whose node is raw or compressed; `nodes[:first]` is room for new first nodes.
 """
 
 from typing import Final, final

@@ -718,6 +718,8 @@ class Database:
         target.table.new_extra = access
         if held is not None:
             target.insert_value(new_key, held, expire_ms)
+            if isinstance(held, StringBuffer) and target.locate(new_key):
+                target.record_patch(new_key, held.size)
         else:
             target.insert_payload(new_key, kind, payload, expire_ms)
         if is_protected:

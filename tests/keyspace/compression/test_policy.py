@@ -78,6 +78,17 @@ def test_the_ends_of_a_list_are_compressed_while_it_is_not_written():
     server.check_totals()
 
 
+def test_a_string_that_was_built_under_another_name_is_compressed():
+    server = Compressing()
+    for number in range(5):
+        server.do("APPEND", "draft", order(number))
+    server.do("COPY", "draft", "copy")
+    server.do("RENAME", "draft", "report")
+    server.wait_ms(1300)
+    assert server.is_compressed("report") and server.is_compressed("copy")
+    assert server.do("MGET", "report", "copy") == [b"".join(map(order, range(5)))] * 2
+
+
 def test_a_value_with_a_short_ttl_is_never_compressed_unless_it_outlives_that():
     server = Compressing()
     for key in ("short", "saved"):

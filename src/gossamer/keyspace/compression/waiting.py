@@ -19,9 +19,7 @@ REPLACED: Final = 1
 PATCHED: Final = 2  # in place, at a cost that does not depend on its size
 
 QUIET_MS: Final = 1000
-PATCHED_BYTES_PER_MS: Final = (
-    64  # a patched value waits longer, in proportion to the cost of expanding it again
-)
+PATCHED_BYTES_PER_MS: Final = 64  # a patched value waits longer, as expanding it again costs more
 SHORT_TTL_MS: Final = 10_000  # a value that expires this soon waits until then
 WAITING_MAX_BYTES: Final = 128 << 20
 CREATED_MAX_BYTES: Final = 8 << 20  # most new values are not written again soon
