@@ -22,7 +22,7 @@ from gossamer.base.processes import Background, BackgroundTask
 from gossamer.keyspace.garbage import is_last_unshared
 
 CONTENT_BYTES: Final = 64 << 10
-DICTIONARY_BYTES: Final = 320 << 10  # with the library's tables and a context for decompressing
+DICTIONARY_BYTES: Final = 256 << 10  # with the library's tables and a context for decompressing
 DICTIONARIES_MAX: Final = 64
 FREE_DICTIONARIES: Final = 2
 DATA_SHARE: Final = 64  # if the others take over 1/64 of the memory, a further one must be far better
@@ -54,8 +54,8 @@ class ZstdCodec(Codec):
         self.parameters: Any = library.ZstdCompressionParameters.from_level(
             1,
             window_log=17,
-            hash_log=15,
-            min_match=6,
+            hash_log=14,
+            min_match=7,
             format=library.FORMAT_ZSTD1_MAGICLESS,
             write_content_size=1,
             write_checksum=0,
