@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
@@ -10,7 +12,7 @@ from conformance.catalog import CAMPAIGN, EXAMPLES, GROUPS, load
 from conformance.conftest import Pair
 from conformance.differential import ProcessTarget, assert_same
 from conformance.releases import BY_NAME, RELEASES
-from support.servers import COMPRESSED_AT_ONCE, NO_MODULES, start_gossamer
+from support.servers import COMPRESSED_AT_ONCE, NO_MODULES, ServerAbsent, start_gossamer, start_peer
 
 pytestmark = pytest.mark.peers
 
@@ -35,14 +37,20 @@ def test_random_sequences_answer_as_the_real_server_does(
 
 @pytest.fixture(scope="module")
 def compressing():
-    with start_gossamer("redis:8.8", *NO_MODULES, *COMPRESSED_AT_ONCE) as server:
-        yield ProcessTarget(server, "gossamer with compression")
+    """A pair of its own, because the groups change the settings of both servers."""
+    with ExitStack() as stack:
+        try:
+            theirs = stack.enter_context(start_peer("redis:8.8"))
+        except ServerAbsent as absent:
+            pytest.skip(f"{absent} is absent")
+        ours = stack.enter_context(start_gossamer("redis:8.8", *NO_MODULES, *COMPRESSED_AT_ONCE))
+        yield ProcessTarget(ours, "gossamer with compression"), ProcessTarget(theirs, "redis:8.8")
 
 
 @pytest.mark.sample(6)
 @pytest.mark.parametrize("name", [name for name in GROUPS if BY_NAME["redis:8.8"].has(load(name).only)])
-def test_they_also_do_with_every_value_compressed(name: str, targets: Pair, compressing) -> None:
-    compare(name, 2, "redis:8.8", lambda compat: (compressing, targets(compat)[1]))
+def test_they_also_do_with_every_value_compressed(name: str, compressing) -> None:
+    compare(name, 2, "redis:8.8", lambda compat: compressing)
 
 
 def compare(name: str, protocol: int, compat: str, targets: Pair) -> None:
