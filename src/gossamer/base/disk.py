@@ -57,6 +57,10 @@ class InputFile:
         """Up to `size` bytes; empty at the end."""
         raise NotImplementedError
 
+    def seek(self, position: i64) -> None:
+        """Continue reading at this position of a file from `Disk.open`."""
+        raise NotImplementedError
+
     def close(self) -> None:
         raise NotImplementedError
 

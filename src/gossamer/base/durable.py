@@ -1,6 +1,6 @@
-"""Atomic replacement of a small file: a crash at any moment leaves either the old or the new content intact.
+"""Durable changes of files. A crash during a replacement leaves either the old or the new content intact.
 
-The steps are: write a temporary file, fsync it, rename it, fsync the directory. Before the last step a crash may
+Its steps are: write a temporary file, fsync it, rename it, fsync the directory. Before the last step a crash may
 bring back the old content; after it the new content is durable.
 """
 
@@ -55,3 +55,13 @@ def _discard(disk: Disk, name: str) -> None:
         disk.remove(name)
     except OSError:
         return
+
+
+def truncate_file(disk: Disk, name: str, size: int) -> None:
+    """Shorten a file, and return when that is on the disk. Raises OSError."""
+    file = disk.append(name)
+    try:
+        file.truncate(size)
+        file.sync()
+    finally:
+        file.close()

@@ -3,6 +3,7 @@
     #QUORUM:61 5347 0 8c1f...e2 m\\r\\n     the next 61 bytes are one batch; after it the replication offset is 5347 in
                                          that history, with database 0 selected; "m": the membership follows
     #MEMBERS:3fa9... 7 - 0 0 3 ...\\r\\n    the membership, in as many lines as it takes
+    #STREAM-EDITS:0+61\\r\\n              the replication stream up to that offset (stream_edits.py), likewise
     *3\\r\\n$3\\r\\nSET\\r\\n...
 
 A batch is either loaded completely or truncated (aof_format.py), so the data set matches its position exactly.
@@ -25,6 +26,8 @@ from mypy_extensions import i64
 from gossamer.persistence.aof_format import BATCH_MARK, batch_bytes
 
 MEMBERS_MARK: Final = b"#MEMBERS:"
+# Long enough that no line of edits can pass for a damaged checksum line.
+EDITS_MARK: Final = b"#STREAM-EDITS:"
 MEMBERSHIP_FIELD: Final = b"quorum-membership"
 CLONE_MARK: Final = b"#CLONE:"
 CLONE_FIELD: Final = b"quorum-cloned-at"
@@ -32,16 +35,44 @@ LINE_TEXT_BYTES: Final = 900  # Redis reads annotations of up to 1,023 bytes
 
 
 def batch_header(
-    size: i64, offset: i64, database: i64, replication_id: bytes, membership: bytes | None
+    size: i64, offset: i64, database: i64, replication_id: bytes, membership: bytes | None, edits: bytes = b""
 ) -> bytes:
     """The header lines for `size` bytes of commands. `membership` is None if unchanged, empty if there is none."""
-    lines = b""
-    if membership is not None:
-        for start in range(0, len(membership), LINE_TEXT_BYTES):
-            lines += MEMBERS_MARK + membership[start : start + LINE_TEXT_BYTES] + b"\r\n"
+    lines = _lines(MEMBERS_MARK, membership or b"") + _lines(EDITS_MARK, edits)
     flag = b"" if membership is None else b" m"
     head = b"%d %d %d %b%b\r\n" % (size + len(lines), offset, database, replication_id, flag)
     return BATCH_MARK + head + lines
+
+
+def _lines(mark: bytes, text: bytes) -> bytes:
+    starts = range(0, len(text), LINE_TEXT_BYTES)
+    return b"".join([mark + text[start : start + LINE_TEXT_BYTES] + b"\r\n" for start in starts])
+
+
+@final
+class Batch:
+    """The parts of one batch. `body` is what follows its #QUORUM line."""
+
+    def __init__(self, line: bytes, body: bytes) -> None:
+        self.header: list[bytes] = line[len(BATCH_MARK) :].split()
+        membership, edits_start = _read_lines(MEMBERS_MARK, body, 0)
+        edits, commands_start = _read_lines(EDITS_MARK, body, edits_start)
+        self.membership: bytes | None = membership if len(self.header) > 4 else None
+        self.edits: bytes = edits
+        self.commands: bytes = body[commands_start:]
+        self.checked_bytes: i64 = 0  # the end of its checksum line in the file; a crash may have cut that off
+
+
+def _read_lines(mark: bytes, body: bytes, start: i64) -> tuple[bytes, i64]:
+    """The text of the lines with this mark that begin at `start`, and their end."""
+    parts: list[bytes] = []
+    while body[start : start + len(mark)] == mark:
+        end: i64 = body.find(b"\r\n", start)
+        if end < 0:
+            break
+        parts.append(body[start + len(mark) : end])
+        start = end + 2
+    return b"".join(parts), start
 
 
 def clone_batch(position: bytes) -> bytes:

@@ -18,6 +18,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.disk import Disk, InputFile
+from gossamer.base.durable import truncate_file
 from gossamer.base.errors import CommandError, CorruptError, GossamerError
 from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
@@ -538,12 +539,7 @@ class AofLoading:
         end = self.scanner.complete_end
         self.log.warning(f"!!! Truncating the AOF {file.name} at offset {end} !!!")
         try:
-            output = self.disk.append(self.path(file))
-            try:
-                output.truncate(end)
-                output.sync()
-            finally:
-                output.close()
+            truncate_file(self.disk, self.path(file), end)
         except OSError as error:
             raise AofLoadError(f"Error truncating the AOF file {file.name}: {error.strerror}") from error
         self.log.warning(f"AOF {file.name} loaded anyway because {directive} is enabled")

@@ -135,6 +135,13 @@ class Persistence:
         else:
             self.end_loading()
 
+    def begin_reloading(self, when_loaded: Callable[[], None]) -> None:
+        """Replace the data set by that in the AOF, as at a start; `step` continues. Raises LoadingFailed."""
+        self.empty_databases()
+        self.engine.functions.clear()
+        self.when_loaded = [when_loaded]
+        self.begin_loading()
+
     def begin_loading_aof(self) -> None:
         try:
             self.rewrites.lock()  # before loading, which truncates what looks like a torn tail

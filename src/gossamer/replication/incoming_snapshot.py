@@ -30,7 +30,7 @@ from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.persistence.replay_errors import printable
 from gossamer.replication.interfaces import LinkBackend, ReplicationEnvironment
 from gossamer.replication.position import position_of, primary_compat_of
-from gossamer.replication.primary_link import LOADING, PrimaryLink
+from gossamer.replication.primary_link import CONNECT, LOADING, PrimaryLink
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.snapshot_check import SnapshotCheck
 
@@ -144,6 +144,11 @@ class IncomingSnapshot(LinkBackend):
 
     def connect(self, host: bytes, port: i64) -> None:
         if self.environment.is_ending():
+            return
+        if (
+            self.persistence.loading is not None
+        ):  # a quorum member loads its log again, and connects afterwards
+            self.link.enter(CONNECT)
             return
         try:
             self.environment.connect(host, port, LinkHandler(self))

@@ -48,7 +48,7 @@ class LagLimits:
         if uses_disk:
             soft += int(self.disk_backlog.usable_bytes())
             hard = max(hard, soft)
-        if replica.position < backlog.oldest():
+        if replica.position < backlog.oldest() and replica.read_log is None:
             self.disconnect(replica, "the part of the backlog that it needs is no longer on disk")
         elif self.is_over_limit(replica, pending, hard, soft, seconds):
             limit = f"repl-backlog-disk-size allows {self.disk_backlog.limit_bytes()} bytes on disk"
@@ -60,7 +60,7 @@ class LagLimits:
         end: i64 = (
             min(backlog.end, self.replicas.quorum.visible_offset()) if replica.quorum_log else backlog.end
         )
-        pending: i64 = end - replica.position + 1
+        pending: i64 = end - max(replica.position, backlog.oldest()) + 1  # what is older costs no space
         return pending + unsent(replica.client) if replica.state == ONLINE else pending
 
     def is_over_limit(self, replica: Replica, pending: i64, hard: int, soft: int, seconds: int) -> bool:

@@ -26,6 +26,7 @@ from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.interfaces import LinkBackend
 from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id, offset_of
+from gossamer.replication.quorum.hooks import DIVERGED
 from gossamer.replication.replica import SEND_KEY_COUNT, STOPS_AT_ERRORS
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.sync_guard import CONNECT_TIMEOUT_US, SyncGuard
@@ -472,6 +473,9 @@ class PrimaryLink:
             self.enter(TRANSFER)
         elif kind == b"+CONTINUE" and self.can_partial_resync and self.is_valid_continue_reply(words):
             self.continue_stream(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
+        elif line.startswith(b"-" + DIVERGED):
+            self.abort_link("the primary lacks the last writes of this member")
+            self.replicas.quorum.on_diverged(line[len(DIVERGED) + 1 :])
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
             self.guard.record_postponed(line)
             self.log.notice(f"Master is currently unable to PSYNC but should be in the future: {text}")

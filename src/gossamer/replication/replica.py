@@ -1,5 +1,6 @@
 """The state of one replica of this server (docs/design/replication.md), and what it has announced."""
 
+from collections.abc import Callable
 from typing import Final, final
 
 from mypy_extensions import i64
@@ -61,6 +62,8 @@ class Replica:
         self.has_acknowledged: bool = False  # it has sent an ACK
         self.acknowledges: bool = True  # false for a replica that used SYNC
         self.position: i64 = 0  # the next byte of the stream to send
+        # Set while that byte is older than the backlog, and comes from the AOF (QuorumHooks.log_reader).
+        self.read_log: Callable[[i64], bytes | None] | None = None
         self.acknowledged: i64 = 0
         self.durable: i64 = 0
         self.acknowledged_us: i64 = 0

@@ -223,6 +223,10 @@ class Replicas(ReplicationBackend):
         if missing:  # with this error code, a replica keeps its data and retries
             client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, missing))
             return
+        divergence = self.quorum.divergence_reply(replica, offset)
+        if divergence:
+            client.reply.error(divergence)
+            return
         client.is_replica = True
         if replica.is_server and not 0 <= self.oldest_valkey_version <= replica.valkey_version:
             self.oldest_valkey_version = replica.valkey_version
@@ -269,7 +273,7 @@ class Replicas(ReplicationBackend):
         return None if self.engine.is_replica else self.capabilities.refusal(self.attached(), command, argv)
 
     def try_partial_resync(self, replica: Replica, replication_id: bytes, offset: i64) -> bool:
-        """Start a partial resync if the backlog covers the offset."""
+        """Start a partial resync if the backlog covers the offset, or for a quorum's member the AOF."""
         stream = self.stream
         backlog = stream.backlog
         if backlog is None:
@@ -277,13 +281,15 @@ class Replicas(ReplicationBackend):
         if not stream.shares_history(replication_id, offset) and not self.quorum.shares_log(replica, offset):
             return False
         stream.seal()
-        if not backlog.holds(offset):
+        read_log = None if backlog.holds(offset) else self.quorum.log_reader(replica, offset)
+        if read_log is None and not backlog.holds(offset):
             self.log.notice(f"Unable to partial resync with replica {replica.label()} for lack of backlog")
             return False
         if not self.may_be_sent(replica, offset):
             return False
         self.engine.statistics.sync_partial += 1
         replica.position = offset
+        replica.read_log = read_log
         answer = b"+CONTINUE"
         if replica.supports_psync2:
             answer += b" " + stream.replication_id

@@ -24,6 +24,7 @@ from gossamer.engine.observation.info_values import (
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING
 from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
+from gossamer.replication.backlog import Backlog
 from gossamer.replication.disk_backlog import DiskBacklog
 from gossamer.replication.file_guard import GROUP_FIELD, FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
@@ -198,6 +199,9 @@ class Replication:
         if not client.closed and not self.replicas.may_be_sent(replica, replica.position):
             client.transport.close()
             return
+        if backlog is not None and replica.read_log is not None:
+            self.send_log(replica, backlog)
+            return
         sent: i64 = 0
         last: i64 = EVERYTHING if replica.quorum_log else self.quorum.visible_offset()
         while backlog is not None and replica.position <= min(backlog.end, last) and unsent(client) == 0:
@@ -217,6 +221,23 @@ class Replication:
             if gathered == 0:
                 return  # the next bytes are on their way from the disk
             sent += gathered
+            client.transport.flush()
+
+    def send_log(self, replica: Replica, backlog: Backlog) -> None:
+        """Send a member the next piece of the stream from the AOF, until the backlog has the rest."""
+        client, read_log = replica.client, replica.read_log
+        if read_log is None or client.closed or unsent(client) > 0:
+            return
+        client.mark_pending()  # so that the next iteration does not block in poll
+        if backlog.holds(replica.position):
+            replica.read_log = None
+            return
+        data = read_log(replica.position)
+        if data is None:
+            client.transport.close()
+        elif data:
+            client.reply.raw(data)
+            replica.position += len(data)
             client.transport.flush()
 
     # -- other --------------------------------------------------------------------------------------------

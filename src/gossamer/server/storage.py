@@ -84,6 +84,9 @@ class SystemInputFile(InputFile):
     def read(self, size: int) -> bytes:
         return os.read(self.descriptor, size)
 
+    def seek(self, position: i64) -> None:
+        os.lseek(self.descriptor, int(position), os.SEEK_SET)
+
     def close(self) -> None:
         close_file(self.descriptor)
 

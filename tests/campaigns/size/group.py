@@ -6,6 +6,7 @@ import contextlib
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import ClassVar, Final
 
@@ -20,6 +21,8 @@ SHORTEST_LOAD_S: Final = (
 )
 GROWTH_BYTES: Final = 256 << 20  # the default output buffer limit of a replica
 PROBE_TIMEOUT_S: Final = 0.25
+SERVES_AFTER_LOAD_S: Final = 5.0
+CRASH_INTERVAL_S: Final = 0.05  # machines lose power at different moments, so their logs differ
 
 
 def is_ready(member: Server) -> bool:
@@ -33,7 +36,8 @@ def is_ready(member: Server) -> bool:
 
 class Group(System):
     JOBS: ClassVar = dict.fromkeys(
-        ["restart-follower", "rolling-restart", "crash-primary", "replace-member"], ""
+        ["restart-follower", "rolling-restart", "crash-primary", "stop-all", "crash-all", "replace-member"],
+        "",
     )
 
     def set_up(self) -> None:
@@ -152,11 +156,41 @@ class Group(System):
         self.compare_members()
 
     def crash_primary(self) -> None:
-        """It needs a full sync if it has writes that no other member received."""
+        """If it has writes that no other member received, it loads its files twice."""
         primary = self.primary()
         with self.measured(), self.bounded_memory(primary):
             self.restart(primary, is_crash=True)
-        self.expect(self.result.full_syncs <= 1, "more than one full sync")
+        self.expect_full_syncs(0)
+        self.compare_members()
+
+    def stop_all(self) -> None:
+        """One after another, so the first member misses the writes that go on while the others stop."""
+        self.restart_all([self.primary(), *self.followers()], is_crash=False)
+
+    def crash_all(self) -> None:
+        self.restart_all([*self.followers(), self.primary()], is_crash=True)
+
+    def restart_all(self, members: list[Server], is_crash: bool) -> None:
+        def start(member: Server) -> float:
+            member.start()
+            return time.monotonic()
+
+        with self.measured(has_outage=True), ThreadPoolExecutor(len(members)) as pool:
+            for member in members:
+                self.stop_server(member, is_crash)
+                time.sleep(CRASH_INTERVAL_S)
+            started_s, acknowledged = time.monotonic(), self.writer.acknowledged
+            loads = [pool.submit(start, member) for member in members]
+            self.wait(lambda: self.writer.acknowledged > acknowledged, "a write")
+            served_s = time.monotonic()
+            majority_s = sorted(each.result() for each in loads)[len(members) // 2]
+            self.wait_until_whole()
+            self.result.notes.append(
+                f"a majority had loaded after {majority_s - started_s:.1f} s, took a write "
+                f"{served_s - majority_s:.1f} s later, and all voted after {time.monotonic() - started_s:.1f} s"
+            )
+        self.expect(served_s - majority_s <= SERVES_AFTER_LOAD_S, "the group served long after it had loaded")
+        self.expect_full_syncs(0)
         self.compare_members()
 
     def replace_member(self) -> None:

@@ -233,11 +233,13 @@ class System:
         self.log("the data is equal")
 
     @contextlib.contextmanager
-    def measured(self) -> Iterator[None]:
+    def measured(self, has_outage: bool = False) -> Iterator[None]:
         """Runs the writer during the block, and puts the figures into `result`, also if the block fails."""
         result, full_syncs = self.result, self.full_syncs()
         self.writer = writer = Writer(self.data, self.transactions, self.bytes_per_s, self.locate, self.log)
         self.usage = usage = Usage(self.files)
+        if has_outage:
+            writer.patience_s = self.patience_s
         writer.start()
         usage.start()
         time.sleep(MARGIN_S)
@@ -262,4 +264,4 @@ class System:
             if peak := max((usage.peak_resident.get(each.process.pid, 0) for each in self.tools), default=0):
                 result.notes.append(f"tool's memory {peak / 1e6:.0f} MB")
         writer.check()
-        self.expect(rate >= LEAST_RATE * self.bytes_per_s, "the writer could not keep its rate")
+        self.expect(has_outage or rate >= LEAST_RATE * self.bytes_per_s, "the writer could not keep its rate")

@@ -120,3 +120,36 @@ def test_the_others_do_not_wait_for_the_last_save_of_a_primary(group):
     with primary.client() as client:
         client.send("SHUTDOWN", "SAVE", "NOW")
         assert group.primary(followers).value("DBSIZE") == 2000
+
+
+@pytest.mark.parametrize("is_crash", [False, True])
+def test_a_group_that_stops_as_a_whole_under_writes_needs_no_full_sync(is_crash):
+    """The last member takes writes that nobody confirms, and is also the last to start."""
+    with GroupOfProcesses(arguments=[*PATIENT, "--shutdown-timeout", "0"]) as group:
+        primary = group.primary()
+        members = [*group.followers(), primary]
+        with primary.client() as unconfirmed:
+            for number, member in enumerate(members):
+                if member is primary:
+                    unconfirmed.send("RPUSH", "list", "unconfirmed")
+                    wait_until(lambda: primary.info()["quorum_commit_lag_bytes"] != "0")
+                    wait_until(lambda: b"unconfirmed" in log_of(primary))
+                else:
+                    assert primary.value("RPUSH", "list", number) == number + 1
+                    assert primary.value("PUBLISH", "news", "a message") == 0
+                member.crash() if is_crash else member.terminate()
+        for member in members[:2]:
+            member.start()
+        assert group.primary().value("RPUSH", "list", "later") == 3
+        primary.start()
+        group.wait_until_whole()
+        assert [each.info()["sync_full"] for each in members] == ["0"] * 3
+        for member in members:
+            wait_until(
+                lambda each=member: group.own_value(each, "LRANGE", "list", 0, -1) == [b"0", b"1", b"later"]
+            )
+        assert b"a message" not in log_of(primary)
+
+
+def log_of(member):
+    return b"".join(each.read_bytes() for each in member.directory.glob("appendonlydir/*.incr.aof"))

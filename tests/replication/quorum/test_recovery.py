@@ -221,7 +221,9 @@ def test_a_former_primary_resumes_from_a_member_that_lagged_at_the_failover(shar
     shard.wait(500)
     a.follow(c)
     assert_whole(shard, c)
-    assert int(info(c)["sync_full"]) == has_diverged
+    assert info(c)["sync_full"] == "0"
+    assert shard.counts["logs cut"] == has_diverged
+    assert 0 not in shard.data_of(a)
 
 
 @pytest.mark.parametrize("is_power_failure", [False, True])

@@ -383,6 +383,9 @@ class ModelInputFile(InputFile):
         self.position += len(piece)
         return piece
 
+    def seek(self, position: i64) -> None:
+        self.position = position
+
     def close(self) -> None:
         pass
 

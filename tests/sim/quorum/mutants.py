@@ -19,12 +19,14 @@ from gossamer.replication.quorum.control_link import ControlLink
 from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.log import Log
 from gossamer.replication.quorum.log_check import LogCheck
+from gossamer.replication.quorum.log_supply import LogSupply
 from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import LogPosition
 from gossamer.replication.quorum.node import QuorumNode
 from gossamer.replication.quorum.repair import Repair
 from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.quorum.state_file import StateFile
+from gossamer.replication.quorum.truncation import Truncation
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.replication import Replication
 from sim.quorum.simulator import Process
@@ -240,6 +242,14 @@ QUORUM_MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
     "R12 trusts an unsynced manifest": (
         "a_kill_precedes_a_power_failure",
         edit(Rewrites, "open_at_start", "disk.sync_directory(self.directory)", "pass"),
+    ),
+    "R17 has a log cut before the term is committed": (
+        "a_longer_log_returns_during_an_election",
+        edit(LogSupply, "divergence_reply", "self.catching_up.node.is_serving", "True"),
+    ),
+    "R17 cuts below the synced position": (
+        "the_power_fails_while_a_log_is_cut",
+        edit(Truncation, "record_cut", "self.state.lower_synced(position)", "pass"),
     ),
     "R13 ignores an accepted proposal": (
         "a_founder_misses_the_first_entry",

@@ -98,6 +98,35 @@ def all_rewrite_and_lose_power(s: Scenario) -> None:
     s.lose_power()
 
 
+def a_longer_log_returns_during_an_election(s: Scenario) -> None:
+    """The leader cannot commit its term yet, because its only other member has failed."""
+    a, b, c = s.group()
+    s.separate(a)
+    s.written(a)
+    a.stop(False)
+    s.when("elected", b, c.stop)
+    s.promote(b, [c])
+    s.wait(ELECTION_MS)
+    s.heal()
+    a.primary = b
+    a.start()
+    s.wait(ELECTION_MS)
+
+
+def the_power_fails_while_a_log_is_cut(s: Scenario) -> None:
+    a, b, c = s.group()
+    s.separate(a)
+    s.written(a)
+    a.stop(False)
+    s.promote(b, [c])
+    s.wait(ELECTION_MS)
+    s.heal()
+    s.before(a, lambda what: what.startswith("truncate"), lambda: s.after(0, a.stop))
+    a.primary = b
+    a.start()
+    s.wait(ELECTION_MS)
+
+
 def the_power_fails_while_starting(s: Scenario) -> None:
     """A rewrite is due at the start, and the power fails just before the first batch after it."""
     _, b, _ = s.group()
@@ -527,6 +556,8 @@ STACK_SCENARIOS: Final = {
         all_lose_power,
         a_batch_is_torn,
         all_rewrite_and_lose_power,
+        a_longer_log_returns_during_an_election,
+        the_power_fails_while_a_log_is_cut,
         the_power_fails_while_starting,
         a_kill_precedes_a_power_failure,
         a_full_sync_fails_half_way,

@@ -24,7 +24,7 @@ from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.interfaces import ReplicationEnvironment
-from gossamer.replication.quorum.messages import LEADER, no_position
+from gossamer.replication.quorum.messages import LEADER, LogPosition, no_position
 from gossamer.replication.replication import Replication
 from gossamer.resp.reply_reader import NOTHING, ReplyReader
 from gossamer.resp.requests import request_bytes
@@ -53,6 +53,7 @@ class Simulator(Network):
         super().__init__(seed)
         self.seed = seed
         self.nodes = [Node(self, number) for number in range(size)]
+        self.served_terms: dict[bytes, int] = {}  # the last of each group whose first entry was committed
 
     def step(self) -> None:
         when, _, function, arguments = heapq.heappop(self.queue)
@@ -185,6 +186,7 @@ class Wire:
 
     def respond(self, data: bytes) -> None:
         if data:
+            self.client.node.was_told_to_cut |= b"-DIVERGED " in data
             self.down.write(self.deliver, data)
         else:
             self.down.send(self.deliver, b"")
@@ -296,6 +298,7 @@ class Node:
         self.disk = Disk()
         self.clock_rate = 1.0
         self.acknowledged = (b"", no_position())  # its member ID, and what it has called durable
+        self.was_told_to_cut = False  # since its log last grew
         self.damaged_id = b""  # an ID that it may give up
         self.server: Server | None = None
 
@@ -471,10 +474,18 @@ class Server(ReplicationEnvironment):
         if member_id == self.node.damaged_id and member_id != self.machine.vote.member_id:
             return
         if self.is_running() and position.group and self.replication.quorum.is_on():
-            if member_id != self.machine.vote.member_id or position.exceeds(self.machine.position()):
-                self.simulator.history.violations.append(
-                    f"lost log: node {self.node.number} had acknowledged more"
-                )
+            if member_id != self.machine.vote.member_id:
+                self.simulator.history.violations.append(f"lost log: node {self.node.number} has a new ID")
+            elif position.exceeds(self.machine.position()):
+                self.check_shorter_log(position)
+
+    def check_shorter_log(self, acknowledged: LogPosition) -> None:
+        """Only the cut of R17 may shorten a log: the node was told to, and a later term has been committed."""
+        is_replaced = self.simulator.served_terms.get(acknowledged.group, 0) > acknowledged.term
+        if not (self.node.was_told_to_cut and is_replaced):
+            self.simulator.history.violations.append(
+                f"lost log: node {self.node.number} had acknowledged more"
+            )
 
     def is_running(self) -> bool:
         return self.node.server is self
@@ -504,7 +515,17 @@ class Server(ReplicationEnvironment):
         if not self.is_running():
             return
         machine, simulator = self.machine, self.simulator
+        if machine.is_serving:
+            group = machine.position().group
+            simulator.served_terms[group] = max(simulator.served_terms.get(group, 0), machine.vote.term)
         if machine.durable.group:
+            member_id, before = self.node.acknowledged
+            is_same_log = (member_id, before.group) == (machine.vote.member_id, machine.durable.group)
+            if is_same_log and before.exceeds(machine.durable):
+                simulator.counts["logs cut"] += 1
+                self.check_shorter_log(before)
+            elif machine.durable.exceeds(before):
+                self.node.was_told_to_cut = False
             self.node.acknowledged = (machine.vote.member_id, machine.durable)
         if machine.state == LEADER and machine.vote.term != self.led_term:
             self.led_term = machine.vote.term

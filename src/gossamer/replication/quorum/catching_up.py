@@ -7,7 +7,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.replication.quorum.messages import LogPosition
+from gossamer.replication.quorum.messages import CANDIDATE, LEADER, LogPosition
 from gossamer.replication.quorum.node import TIMEOUT_TICKS, QuorumNode
 
 TERMS_MAX: Final = 64
@@ -17,7 +17,7 @@ TERMS_MAX: Final = 64
 class CatchingUp:
     def __init__(self, node: QuorumNode) -> None:
         self.node: QuorumNode = node
-        # Where this node's log ended before each new term, since the log was last loaded or replaced.
+        # Where this node's log ended before each new term, since its last snapshot.
         self.term_ends: list[LogPosition] = []
         self.commits: list[int] = []  # the commit offset at each of the last ticks
         self.lacking_bytes: i64 = 0  # of the log that a new leader must commit, summed over its members
@@ -27,13 +27,25 @@ class CatchingUp:
         self.term_ends = self.term_ends[1 - TERMS_MAX :] + [end]
 
     def is_prefix(self, theirs: LogPosition) -> bool:
-        """Whether this node's log continues one that ends in an earlier term. A term has only one writer."""
-        if not theirs.group or theirs.group != self.node.position().group:
-            return False
-        for end in self.term_ends:
-            if end.group == theirs.group and end.term == theirs.term and theirs.offset <= end.offset:
-                return True
-        return False
+        """Whether this node's log continues another. A term has only one writer."""
+        end = self.term_end(theirs)
+        return end is not None and end.term == theirs.term and theirs.offset <= end.offset
+
+    def term_end(self, theirs: LogPosition) -> LogPosition | None:
+        """Where the last term of another log ends in this one, or else the term before it."""
+        mine = self.node.position()
+        if theirs.group and theirs.group == mine.group:
+            for end in reversed([*self.term_ends, mine]):
+                if end.group == theirs.group and end.term <= theirs.term:
+                    return end
+        return None
+
+    def may_serve_soon(self) -> bool:
+        """Whether this node is being elected, or is committing the first entry of its term."""
+        node = self.node
+        if node.state == LEADER:
+            return not node.is_serving and (node.stalled_ticks < TIMEOUT_TICKS or self.makes_progress())
+        return node.state == CANDIDATE
 
     def tick(self) -> None:
         node = self.node

@@ -33,7 +33,8 @@ def quorum_command(service: QuorumService, client: Caller, argv: list[bytes]) ->
         raise CommandError(b"ERR durability is not quorum on this server")
     check_permission(client)
     loop_state = client.engine.loop_state
-    if loop_state.depth > 0 or client.engine.scripts.running is not None or service.sync.loading is not None:
+    is_loading: bool = service.sync.loading is not None or service.persistence.loading is not None
+    if loop_state.depth > 0 or client.engine.scripts.running is not None or is_loading:
         raise CommandError(
             b"ERR Members cannot be changed inside a transaction, during a script or while loading"
         )

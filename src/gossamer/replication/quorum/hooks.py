@@ -1,5 +1,6 @@
 """The hooks through which replication calls `durability quorum`. The defaults describe a server without it."""
 
+from collections.abc import Callable
 from typing import Final
 
 from mypy_extensions import i64
@@ -7,6 +8,9 @@ from mypy_extensions import i64
 from gossamer.replication.replica import Replica
 
 EVERYTHING: Final = i64(0x7FFFFFFFFFFFFFFF)
+DIVERGED: Final = (
+    b"DIVERGED "  # and a log position: the reply to PSYNC that asks a member to cut its log there
+)
 
 
 class QuorumHooks:
@@ -55,6 +59,20 @@ class QuorumHooks:
         Replication IDs may not: a node that lags at a failover takes the new ID before the end of the old one.
         """
         return False
+
+    def log_reader(self, replica: Replica, offset: i64) -> Callable[[i64], bytes | None] | None:
+        """For a member, the function that reads the stream from the AOF, if that has it from this offset on.
+
+        Given the next offset, it returns the next piece, which may be empty; after a failure, None.
+        """
+        return None
+
+    def divergence_reply(self, replica: Replica, offset: i64) -> bytes:
+        """The error that spares a member a full sync if its log ends with writes that this one lacks; else empty."""
+        return b""
+
+    def on_diverged(self, text: bytes) -> None:
+        """Called with the rest of that error, after the link has closed."""
 
     def before_failover(self, target: bytes) -> None:
         """FAILOVER is about to begin; `target` is host:port, or empty. Raises CommandError."""

@@ -14,6 +14,7 @@ from gossamer.engine.engine import Engine
 from gossamer.persistence.aof_batches import batch_header
 from gossamer.persistence.aof_rewrite import ON
 from gossamer.persistence.persistence import Persistence
+from gossamer.persistence.stream_edits import edits_between
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.quorum.messages import LogPosition, Membership
 
@@ -68,10 +69,22 @@ class Log:
         text: bytes | None = None
         if is_changed or is_new_file:
             text = b"" if membership is None else membership.encode()
+        edits = b"" if membership is None else self.edits_up_to(offset)
         self.written_membership = membership
         self.written_offset = offset
         self.written_id = self.last_id
-        return batch_header(size, offset, self.last_database, self.last_id or b"-", text)
+        return batch_header(size, offset, self.last_database, self.last_id or b"-", text, edits)
+
+    def edits_up_to(self, offset: i64) -> bytes:
+        """The stream since the last batch, as edits of the AOF's buffer; empty if it is not known, as after a sync."""
+        stream = self.link.replicas.stream
+        stream.seal()
+        backlog = stream.backlog
+        first: i64 = self.written_offset + 1
+        if backlog is None or not self.is_intact() or not backlog.first <= first <= offset <= backlog.end:
+            return b""
+        pieces = backlog.pieces(first, offset - first + 1)
+        return edits_between(self.persistence.aof.out.getvalue(), b"".join(pieces))
 
     def durable_position(self) -> LogPosition | None:
         """Where the log on the disk ends; None if that is not known now.

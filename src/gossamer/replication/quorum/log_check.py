@@ -11,7 +11,7 @@ from mypy_extensions import i64
 
 from gossamer.base.disk import Disk, InputFile
 from gossamer.base.errors import CorruptError, GossamerError
-from gossamer.persistence.aof_batches import LoadedBatches
+from gossamer.persistence.aof_batches import EDITS_MARK, LoadedBatches
 from gossamer.persistence.aof_format import (
     BATCH_MARK,
     CHECKSUM,
@@ -26,6 +26,7 @@ from gossamer.persistence.manifest import Manifest, checksum_line, file_bytes
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import MAGIC_COMPRESSED, begins_snapshot
 from gossamer.replication.position import offset_of
+from gossamer.replication.quorum.log_index import LogIndex
 from gossamer.replication.quorum.messages import LogPosition, MalformedMessage, decode_membership, no_position
 
 READ_BYTES: Final = 1 << 18
@@ -66,6 +67,7 @@ class LogCheck:
         self.read_bytes: i64 = 0
         self.batches: LoadedBatches = LoadedBatches()
         self.unfinished: tuple[str, int] | None = None  # a file, and the size to which it must be cut
+        self.index: LogIndex = LogIndex()
         # The current file
         self.name: str = ""
         self.file: InputFile | None = None
@@ -77,6 +79,7 @@ class LogCheck:
         self.verified_header: list[bytes] = []
         self.verified_membership: bytes = b""
         self.has_loose_commands: bool = False  # since then: written without `durability quorum`
+        self.has_edits: bool = False  # likewise
 
     def step(self) -> bool:
         file = self.file
@@ -162,6 +165,7 @@ class LogCheck:
             if kind == NEED_MORE:
                 return
             if kind == CHECKSUM:
+                self.index.add(self.name, scanner.end_offset, self.position(), self.has_edits)
                 self.record_verified()
             elif kind == COMMAND and scanner.end_offset > batches.batch_end:
                 batches.void()
@@ -169,12 +173,21 @@ class LogCheck:
             elif kind == OTHER_ANNOTATION:
                 line = scanner.annotation
                 batches.read_annotation(line, scanner.end_offset)
+                self.has_edits = self.has_edits or line.startswith(EDITS_MARK)
                 if line.find(b"\0") >= 0:
                     raise CorruptError("Zeros in an annotation", int(scanner.offset))
                 if line.startswith(BATCH_MARK) and len(batches.header) <= 4 and not batches.membership:
                     raise CorruptError("A batch does not follow the one before it", int(scanner.offset))
 
+    def position(self) -> LogPosition:
+        """After the last batch. The membership is decoded only when it changes, since a log has millions of batches."""
+        batches, before = self.batches, self.index.end
+        if before.group and batches.membership == self.verified_membership and len(batches.header) >= 4:
+            return LogPosition(before.group, before.term, offset_of(batches.header[1]))
+        return position_after(batches.header, batches.membership)
+
     def record_verified(self) -> None:
+        self.has_edits = False
         self.verified_bytes = self.scanner.end_offset
         self.verified_header = self.batches.header
         self.verified_membership = self.batches.membership

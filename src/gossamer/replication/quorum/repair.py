@@ -11,7 +11,7 @@ import errno
 from typing import Final, final
 
 from gossamer.base.disk import Disk
-from gossamer.base.durable import read_file, replace_file
+from gossamer.base.durable import read_file, replace_file, truncate_file
 from gossamer.base.event_log import EventLog
 from gossamer.persistence.aof_loading import has_file
 from gossamer.persistence.aof_rewrite import Rewrites
@@ -19,6 +19,7 @@ from gossamer.persistence.manifest import ManifestError, load_manifest, manifest
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.persistence.replay_errors import printable
 from gossamer.replication.quorum.log_check import DamagedLog, LogCheck
+from gossamer.replication.quorum.log_index import LogIndex
 from gossamer.replication.quorum.state_file import StateFile
 
 KEPT_PREFIX: Final = "damaged-"
@@ -36,6 +37,7 @@ class Repair:
         self.log: EventLog = persistence.log
         self.state: StateFile = state
         self.check: LogCheck | None = None
+        self.index: LogIndex = LogIndex()  # of the log as it was last verified
         self.reason: str = ""  # why the log was set aside; empty once the node has another
         self.kept: list[str] = []  # directories with damaged files, as of the start
 
@@ -58,6 +60,7 @@ class Repair:
             if check is not None:
                 check.close()
             has_membership: bool = check is not None and check.batches.membership != b""
+            self.index = LogIndex() if damage or check is None else check.index
             # Files that never belonged to a group may be the only copy. The loader reports their damage.
             if damage and (self.reason or has_membership or self.state.had_log()):
                 self.set_aside(printable(damage.encode("ascii", "replace")))
@@ -112,6 +115,7 @@ class Repair:
         try:
             while not check.step():
                 self.persistence.answer_cluster_pings()
+            self.index = check.index
         except (DamagedLog, OSError) as error:
             raise LoadingFailed(f"FATAL: this quorum member's log is damaged: {error}. Exiting.") from error
         finally:
@@ -123,12 +127,7 @@ class Repair:
                 f"{name} has an unfinished write at offset {size}, and aof-load-truncated is no"
             )
         self.log.warning(f"Truncating {name} at offset {size}: its last write was not completed")
-        file = self.disk.append(name)
-        try:
-            file.truncate(size)
-            file.sync()
-        finally:
-            file.close()
+        truncate_file(self.disk, name, size)
 
     def parts(self) -> list[str]:
         """This server's base and incremental files, listed or not. Other servers may share the directory."""

@@ -23,13 +23,15 @@ from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.position import offset_of, position_of
-from gossamer.replication.primary_link import CONNECTED, HANDSHAKE, LOADING, TRANSFER, PrimaryLink
+from gossamer.replication.primary_link import CONNECT, CONNECTED, HANDSHAKE, LOADING, TRANSFER, PrimaryLink
 from gossamer.replication.quorum.catching_up import CatchingUp
 from gossamer.replication.quorum.channel import STATUS_PREFIX
 from gossamer.replication.quorum.control_link import ControlLink, own_address
 from gossamer.replication.quorum.controls import Controls
 from gossamer.replication.quorum.hooks import EVERYTHING, QuorumHooks
 from gossamer.replication.quorum.log import ENTRY_PREFIX, Log, entry_bytes
+from gossamer.replication.quorum.log_index import LogIndex
+from gossamer.replication.quorum.log_supply import LogSupply
 from gossamer.replication.quorum.machine import TICK_MS, Quorum, refusal_to_replace
 from gossamer.replication.quorum.messages import (
     CANDIDATE,
@@ -53,6 +55,7 @@ from gossamer.replication.quorum.messages import (
 from gossamer.replication.quorum.node import TIMEOUT_TICKS, QuorumBackend
 from gossamer.replication.quorum.repair import Repair
 from gossamer.replication.quorum.state_file import StateFile
+from gossamer.replication.quorum.truncation import Truncation
 from gossamer.replication.replica import Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
@@ -106,6 +109,8 @@ class QuorumService(QuorumHooks):
         persistence.check_log = self.repair.check_piece
         self.machine: Quorum = Quorum(ServerQuorumBackend(self))
         self.catching_up: CatchingUp = CatchingUp(self.machine)
+        self.supply: LogSupply = LogSupply(persistence, role.replicas.stream, self.catching_up)
+        self.truncation: Truncation = Truncation(persistence, role.link, self.machine, self.state)
         self.control: ControlLink = ControlLink(self.machine, role, environment)
         self.is_started: bool = False  # the data set was loaded
         self.has_timer: bool = False
@@ -179,18 +184,25 @@ class QuorumService(QuorumHooks):
         if not self.engine.is_replica:
             self.role.stop_writing()
         membership = self.resume_log(fields)
+        self.truncation.index = None if membership is None else self.repair.index
         self.switch_on(membership, CANDIDATE if self.role.is_primary() else FOLLOWER)
 
     def resume_log(self, fields: dict[bytes, bytes]) -> Membership | None:
         """Continue at the position of the AOF that was just loaded."""
-        self.catching_up.term_ends = []
+        self.forget_loaded_log()
         saved_position = position_of(fields, len(self.engine.keyspace.databases))
         membership = self.membership_in(fields) if saved_position.replication_id else None
         if membership is not None:
             self.role.resume_history(saved_position)
             self.log.last_offset = saved_position.offset
             self.log.last_id = saved_position.replication_id
+            self.log.written_offset = saved_position.offset
+            self.supply.begin(self.repair.index)
         return membership
+
+    def forget_loaded_log(self) -> None:
+        self.supply.begin(LogIndex())
+        self.truncation.index = None
 
     def membership_in(self, fields: dict[bytes, bytes]) -> Membership | None:
         text = fields.get(MEMBERSHIP_FIELD, b"")
@@ -270,7 +282,7 @@ class QuorumService(QuorumHooks):
         aof.batch_header = None
         aof.follow()
         hold.is_on = False
-        self.catching_up.term_ends = []
+        self.forget_loaded_log()
         self.persistence.snapshots.is_recovering = False
         self.repair.end()
         self.close()
@@ -334,7 +346,11 @@ class QuorumService(QuorumHooks):
     def introduction(self) -> list[bytes]:
         # R14: data that was set aside counts, so that an empty primary cannot found a group with this node.
         has_data: bool = self.engine.keyspace.size() > 0 or self.awaits_repair()
-        text = b"%b %d" % (self.machine.position().encode(), int(has_data))
+        text = b"%b %d %d" % (
+            self.machine.position().encode(),
+            int(has_data),
+            int(self.truncation.is_possible()),
+        )
         return [b"REPLCONF", b"quorum-log", text]
 
     def refusal_to_supply(self, replica: Replica) -> str:
@@ -361,6 +377,20 @@ class QuorumService(QuorumHooks):
             return False
         theirs = read_position(Words(replica.quorum_log))  # `refusal_to_supply` has checked it
         return theirs.offset + 1 == offset and self.catching_up.is_prefix(theirs)
+
+    def log_reader(self, replica: Replica, offset: i64) -> Callable[[i64], bytes | None] | None:
+        return self.supply.reader(replica, offset)
+
+    def divergence_reply(self, replica: Replica, offset: i64) -> bytes:
+        return self.supply.divergence_reply(replica, offset)
+
+    def on_diverged(self, text: bytes) -> None:
+        self.truncation.cut(text, self.on_reloaded)
+
+    def on_reloaded(self) -> None:
+        self.machine.apply(self.resume_log(self.persistence.loaded_position))
+        if self.link.state == CONNECT:
+            self.link.connect()
 
     def before_failover(self, target: bytes) -> None:
         self.group.before_failover(target)
@@ -399,7 +429,7 @@ class QuorumService(QuorumHooks):
         return [] if membership is None else [(MEMBERSHIP_FIELD, membership.encode())]
 
     def on_snapshot_loaded(self, fields: dict[bytes, bytes]) -> None:
-        self.catching_up.term_ends = []
+        self.forget_loaded_log()
         if self.is_on():
             self.machine.apply(self.membership_in(fields))
 

@@ -164,14 +164,22 @@ class StateFile:
         self.synced_by = member_id
         self.synced = position
         try:
-            file = self.synced_file or self.disk.update(self.synced_name())
-            self.synced_file = file
-            file.overwrite(with_checksum(member_id + b" " + position.encode() + self.mark))
-            if is_first:
-                file.sync()
-            self.needs_sync = not is_first
+            self.write_synced(is_first)
         except OSError as error:
             self.warn(error)
+
+    def lower_synced(self, position: LogPosition) -> None:
+        """Called before the log is cut back to this position. Raises OSError."""
+        self.synced = position
+        self.write_synced(True)
+
+    def write_synced(self, syncs_now: bool) -> None:
+        file = self.synced_file or self.disk.update(self.synced_name())
+        self.synced_file = file
+        file.overwrite(with_checksum(self.synced_by + b" " + self.synced.encode() + self.mark))
+        if syncs_now:
+            file.sync()
+        self.needs_sync = not syncs_now
 
     def warn(self, error: OSError) -> None:
         if str(error) != self.synced_error:
