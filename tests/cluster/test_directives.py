@@ -43,6 +43,18 @@ def test_replica_validity_factor(factor: int, stands: bool) -> None:
     assert after_crash(simulator).state.myself.votes() is stands
 
 
+@pytest.mark.parametrize(("lag", "stands"), [(200 << 20, True), (300 << 20, False)])
+def test_the_validity_factor_applies_to_a_replica_that_stays_far_behind(lag: int, stands: bool) -> None:
+    simulator = settled_simulator()
+    primary, replica = simulator.processes[0], simulator.processes[3]
+    replica.state.settings.replica_validity_factor = 4
+    replica.state.settings.repl_ping_period_ms = 0
+    backend = primary.machine.core.backend
+    backend.offset = lambda: primary.version.offset + lag
+    simulator.run_until(simulator.now + 8 * simulator.node_timeout_ms)
+    assert after_crash(simulator).state.myself.votes() is stands
+
+
 @pytest.mark.timing
 @pytest.mark.parametrize(
     ("allowed", "barrier", "moves"), [(True, 1, True), (False, 1, False), (True, 2, False)]

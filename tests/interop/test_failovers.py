@@ -67,6 +67,33 @@ def test_no_sentinel_promotes_a_diverged_replica(no_modules):
         wait_until(lambda: replica.call("GET", "vectors").value == b"v", 90, "the recovery")
 
 
+@pytest.mark.parametrize("kind", ["gossamer", "redis-server-8.8"])
+def test_no_sentinel_promotes_a_replica_that_never_synchronized_unless_its_priority_is_changed(kind):
+    with SentinelGroup([], ["gossamer"], server_arguments=["--repl-diskless-sync-delay", "3600"]) as group:
+        (primary,) = group.servers
+        primary.call("SET", "k", "v")
+        replica = group.add_server("gossamer")
+        primary.wait_for_info(connected_slaves=1)
+        sentinel = group.add_sentinel(kind, [f"sentinel monitor {NAME} 127.0.0.1 {primary.port} 1"])
+
+        def wait_for_priority(priority):
+            def is_known():
+                states = sentinel.states("SENTINEL", "REPLICAS", NAME)
+                return states and states[0]["runid"] and states[0]["slave-priority"] == priority
+
+            wait_until(is_known, 60)
+
+        wait_for_priority("0")
+        assert sentinel.call("SENTINEL", "FAILOVER", NAME).raw.startswith(b"-NOGOOD")
+        primary.crash()
+        replica.call("CONFIG", "SET", "replica-priority", 100)  # as a configuration manager repeats it
+        assert replica.info()["slave_priority"] == "0"
+        replica.call("CONFIG", "SET", "replica-priority", 99)
+        wait_for_priority("99")
+        assert sentinel.call("SENTINEL", "FAILOVER", NAME).value == b"OK"
+        replica.wait_for_info(role="master")
+
+
 @contextlib.contextmanager
 def shard(*kinds):
     arguments = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]

@@ -252,3 +252,22 @@ def test_a_client_that_wants_only_a_snapshot_holds_no_writes(stack):
     client.close()
     assert_same_data(replica.value, primary)
     assert primary.info()["sync_full"] == "2"
+
+
+def test_min_replicas_to_write_does_not_count_a_replica_that_is_far_behind(stack):
+    primary = quiet_primary(stack, *PERSISTENT)
+    link = silent_replica(stack, primary)
+    primary.value("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 3600)
+    with primary.client() as client:
+        for accepted in range(300):
+            if (reply := client.call(*request(accepted))).is_error:
+                break
+            wait_until(lambda: not is_disk_behind(client.info("memory", "replication")))
+    assert reply.raw.startswith(b"-NOREPLICAS")
+    assert 256 <= accepted < 290  # the sockets hold some of it
+    info = primary.info("replication")
+    assert (info["connected_slaves"], info["min_slaves_good_slaves"]) == ("1", "0")
+    received = 0
+    while received < 64 * MB:
+        received += len(link.recv(MB))
+    assert primary.value("SET", "later", 1) == b"OK"

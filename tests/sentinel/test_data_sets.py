@@ -50,3 +50,24 @@ def test_only_an_unguarded_primary_that_just_started_is_down_for_a_refusal(lines
     bench.report_info(bench.primary, b"role:master\r\n" + lines)
     bench.pass_ms(200)
     assert bool(bench.primary.flags & SUBJECTIVELY_DOWN) == is_down
+
+
+@pytest.mark.parametrize(("lag", "is_eligible"), [(200 << 20, True), (300 << 20, False)])
+def test_a_replica_that_stays_far_behind_ages_like_one_without_a_link(lag, is_eligible):
+    bench = Bench(quorum=2)
+    bench.pass_ms(1200)
+    (replica,) = bench.add_replicas(2)
+    bench.primary.down_after_ms = 3000
+
+    def report(lag):
+        history = b"master_replid:a\r\nmaster_repl_offset:%d\r\n"
+        bench.report_info(bench.primary, b"role:master\r\n" + history % (100 + lag))
+        bench.report_info(replica, bench.replica_info(b"10.0.0.1") + history % 100)
+        return select_replica(bench.machine, bench.primary) is replica
+
+    assert report(lag)
+    for _ in range(31):
+        bench.pass_ms(1000)
+        is_chosen = report(lag)
+    assert is_chosen == is_eligible
+    assert report(0)

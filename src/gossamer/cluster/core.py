@@ -136,6 +136,7 @@ class Core:
             set()
         )  # slots that are importing again, as their new owner seemed to lack keys
         self.election: Election = Election()
+        self.far_behind_since_ms: i64 = 0  # of this replica; see election.record_lag()
         self.manual: ManualFailover = ManualFailover()
         self.pace: FailoverStagger = FailoverStagger()
         self.is_silent: bool = False  # sends no heartbeats, so that a replica with more data takes over

@@ -17,6 +17,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
+from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.cluster import failure, gossip, left_keys, lost_leader, quorum, roles, succession
 from gossamer.cluster.core import Core, Election
 from gossamer.cluster.migration.record import ABORTED, CLAIMED
@@ -85,7 +86,15 @@ def has_unchecked_handovers(core: Core) -> bool:
     return primary.supports_handover or primary.data_received_ms == 0  # Redis and Valkey send no records
 
 
-def has_recent_data(core: Core) -> bool:
+def record_lag(core: Core, primary_offset: i64) -> None:
+    """Redis disconnects a replica that lags by this much. Gossamer keeps the link, but the data ages all the same."""
+    if core.group.exists() or primary_offset - core.backend.offset() <= REPLICA_HARD_BYTES:
+        core.far_behind_since_ms = 0
+    elif core.far_behind_since_ms == 0:
+        core.far_behind_since_ms = core.now_ms
+
+
+def has_recent_data(core: Core, stale_since_ms: i64 = 0) -> bool:
     """Whether this replica's data is recent enough for a failover (cluster-replica-validity-factor)."""
     if core.state.myself.node_id in core.state.unsynced:
         return False
@@ -93,7 +102,7 @@ def has_recent_data(core: Core) -> bool:
     factor: i64 = settings.replica_validity_factor
     if factor == 0:
         return True
-    age_ms: i64 = core.backend.data_age_ms()
+    age_ms: i64 = max(core.backend.data_age_ms(), core.now_ms - stale_since_ms if stale_since_ms else i64(0))
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms  # the time needed to detect the failure does not count
     return age_ms <= validity_ms(core)
@@ -172,7 +181,7 @@ def advance(core: Core) -> None:
     if not may_request_votes(core):
         core.election.logged_reason = b""
         return
-    if not has_recent_data(core) and not core.manual.can_start:
+    if not has_recent_data(core, core.far_behind_since_ms) and not core.manual.can_start:
         explain(core, TOO_OLD)
         return
     if has_unchecked_handovers(core) and not core.manual.can_start:

@@ -402,6 +402,8 @@ class Cluster:
                 core.unsaved = True
         sender.offset = message.offset
         sender.offset_ms = core.now_ms
+        if sender is self.state.myself.primary:
+            election.record_lag(core, message.offset)
         sender.reports_ok = message.state == 0
         if message.primary == self.state.myself.node_id:
             sender.listed_slots = message.slots

@@ -75,6 +75,8 @@ class Failover:
                 raise CommandError(b"ERR FAILOVER target HOST and PORT is not a replica.")
             if not target.is_online():
                 raise CommandError(b"ERR FAILOVER target replica is not online.")
+            if target.is_far_behind:  # writes would pause for minutes, or with FORCE be lost
+                raise CommandError(b"ERR FAILOVER target replica is far behind, and still catching up.")
             if replicas.quorum.has_group() and not target.quorum_log:
                 raise CommandError(b"ERR FAILOVER target replica does not have durability quorum.")
         replicas.quorum.before_failover(b"%b:%d" % (host, port) if host else b"")

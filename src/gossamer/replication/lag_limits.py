@@ -1,7 +1,8 @@
-"""Disconnects the replicas that are too far behind the stream.
+"""Decides which replicas are far behind the stream, and disconnects those that are too far.
 
 `client-output-buffer-limit replica` bounds a replica's lag. The backlog's disk space (disk_backlog.py) extends the
-default limit, as long as the replica makes progress.
+default limit, as long as the replica makes progress. Beyond the limit itself a replica is only "far behind": it stays
+connected, but `min-replicas-to-write` does not count it, because that directive relies on the limit to bound a loss.
 """
 
 from typing import final
@@ -32,7 +33,8 @@ class LagLimits:
             return
         pending: i64 = self.pending_bytes(replica, backlog)
         if pending <= 0 and replica.position >= backlog.first:
-            replica.soft_limit_since_us = 0
+            replica.buffer_limit.since_us = replica.disk_limit.since_us = 0
+            self.set_far_behind(replica, False)
             return
         hard, soft, seconds = self.engine.config.output_buffer_limit(REPLICA)
         if replica.position < backlog.first:
@@ -44,13 +46,16 @@ class LagLimits:
             self.transfers.persistence.jobs.hurry()
         if replica.rdb_only:
             return
+        now_us: i64 = self.engine.loop_state.now_us
+        lag: i64 = pending + max(backlog.oldest() - replica.position, 0)
+        self.set_far_behind(replica, replica.buffer_limit.is_exceeded(lag, hard, soft, seconds, now_us))
         uses_disk: bool = pending >= soft and self.disk_backlog.serves(replica, backlog)
         if uses_disk:
             soft += int(self.disk_backlog.usable_bytes())
             hard = max(hard, soft)
         if replica.position < backlog.oldest() and replica.read_log is None:
             self.disconnect(replica, "the part of the backlog that it needs is no longer on disk")
-        elif self.is_over_limit(replica, pending, hard, soft, seconds):
+        elif replica.disk_limit.is_exceeded(pending, hard, soft, seconds, now_us):
             limit = f"repl-backlog-disk-size allows {self.disk_backlog.limit_bytes()} bytes on disk"
             is_cause: bool = uses_disk and not self.disk_backlog.has_failed
             self.disconnect(replica, f"it is {pending} bytes behind, and {limit}" if is_cause else "")
@@ -63,16 +68,10 @@ class LagLimits:
         pending: i64 = end - max(replica.position, backlog.oldest()) + 1  # what is older costs no space
         return pending + unsent(replica.client) if replica.state == ONLINE else pending
 
-    def is_over_limit(self, replica: Replica, pending: i64, hard: int, soft: int, seconds: int) -> bool:
-        if hard and pending >= hard:
-            return True
-        if not soft or pending < soft:
-            replica.soft_limit_since_us = 0
-            return False
-        now_us: i64 = self.engine.loop_state.now_us
-        if replica.soft_limit_since_us == 0:
-            replica.soft_limit_since_us = now_us
-        return now_us - replica.soft_limit_since_us > seconds * 1_000_000
+    def set_far_behind(self, replica: Replica, is_far_behind: bool) -> None:
+        if is_far_behind != replica.is_far_behind:
+            replica.is_far_behind = is_far_behind
+            self.replicas.refuse_or_allow_writes()
 
     def each_second(self) -> None:
         """Disconnect the replicas that exceed the backlog's memory, and have made no progress for `repl-timeout`."""

@@ -20,7 +20,7 @@ from gossamer.engine.access.users import DEFAULT_USER
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.info_values import InfoFields
-from gossamer.engine.server_flags import SERVER_READ_ONLY, SERVER_STALE
+from gossamer.engine.server_flags import SERVER_LOADING, SERVER_READ_ONLY, SERVER_STALE
 from gossamer.replication.group.identity import WRONG_GROUP
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
@@ -115,6 +115,12 @@ class PrimaryLink:
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # this server has the primary's data, at least up to the loss of the link
+        self.has_synchronized: bool = (
+            False  # with any primary, since the start or since its data was discarded
+        )
+        self.has_new_priority: bool = (
+            False  # an operator has changed `replica-priority` since the last attempt
+        )
         self.is_wrong_node: bool = False  # the handshake found another cluster node ID than expected
         self.requests_failover: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
@@ -141,6 +147,7 @@ class PrimaryLink:
         self.enter(CONNECT)
         self.down_since_us = self.engine.loop_state.now_us
         self.has_data = False
+        self.has_new_priority = False
         self.set_server_flags()
 
     def clear_primary(self) -> None:
@@ -186,6 +193,16 @@ class PrimaryLink:
         It fetches the writes that it lacks before it serves.
         """
         return self.can_partial_resync and self.replicas.quorum.has_group()
+
+    def is_unsynchronized(self) -> bool:
+        """Whether this replica has none of its primary's data yet. Promoted, it would empty the other servers."""
+        if self.has_synchronized or self.is_electable():
+            return False
+        return self.engine.keyspace.size() == 0 or self.engine.server_flags.bits & SERVER_LOADING != 0
+
+    def on_priority_changed(self) -> None:
+        """While no sync is under way, that is how an operator lets Sentinels promote an unsynchronized replica."""
+        self.has_new_priority = self.state < TRANSFER
 
     def label(self) -> str:
         return f"{self.host.decode('utf-8', 'replace')}:{self.port}"
@@ -467,6 +484,7 @@ class PrimaryLink:
             self.log.notice(f"Full resync from master: {text[12:]}")
             self.incoming_id = words[1]
             self.incoming_offset = offset_of(words[2])
+            self.has_new_priority = False
             self.header_seen = False
             self.taken_bytes = 0
             self.snapshot_bytes = -1
@@ -574,6 +592,7 @@ class PrimaryLink:
         """Forget the history before the data set is replaced, so that no partial resync can use it."""
         self.can_partial_resync = False
         self.has_data = False
+        self.has_synchronized = False
         self.replicas.abandon_stream()
         self.engine.own_expiring.forget()
 
@@ -615,6 +634,7 @@ class PrimaryLink:
         self.incoming.begin(self.host + b":%d" % self.port, LinkClientTransport(self))
         self.enter(CONNECTED)
         self.has_data = True
+        self.has_synchronized = True
         self.health.recover()
         self.guard.record_synchronized()
         self.set_server_flags()
@@ -762,5 +782,12 @@ class PrimaryLink:
         info_fields[b"slave_priority"] = config.settings.replica_priority
         info_fields[b"slave_read_only"] = 1 if self.engine.server_flags.bits & SERVER_READ_ONLY else 0
         info_fields[b"replica_announced"] = 1 if config.settings.replica_announced else 0
+        if self.is_unsynchronized() and not self.has_new_priority and self.engine.backends.cluster is None:
+            info_fields[b"slave_priority"] = 0
+            info_fields[b"replica_priority_once_synced"] = config.settings.replica_priority
+            # With 0, Sentinels would ask only every ten seconds, and keep this priority for as long.
+            info_fields[b"master_link_down_since_seconds"] = max(
+                1, (now_us - self.down_since_us) // 1_000_000
+            )
         self.guard.add_info_fields(info_fields, up)
         self.health.add_info_fields(info_fields)

@@ -28,6 +28,23 @@ WITHOUT_FUNCTIONS: Final = 2
 
 
 @final
+class LimitTimer:
+    """Applies a hard limit, and a soft one that may be exceeded for some seconds. 0 is no limit."""
+
+    def __init__(self) -> None:
+        self.since_us: i64 = 0  # when the soft limit was exceeded
+
+    def is_exceeded(self, pending: i64, hard: int, soft: int, seconds: int, now_us: i64) -> bool:
+        if not soft or pending < soft:
+            self.since_us = 0
+        elif self.since_us == 0:
+            self.since_us = now_us
+        if hard and pending >= hard:
+            return True
+        return self.since_us != 0 and now_us - self.since_us > seconds * 1_000_000
+
+
+@final
 class Replica:
     def __init__(self, client: Client) -> None:
         self.client: Client = client
@@ -72,7 +89,9 @@ class Replica:
         self.since_us: i64 = 0  # when it started waiting for a snapshot
         self.awaits_acknowledgement: bool = False  # the stream starts after its first ACK
         self.withheld_seconds: i64 = 0  # how long its snapshot has waited for a quorum commit
-        self.soft_limit_since_us: i64 = 0
+        self.buffer_limit: LimitTimer = LimitTimer()  # for `client-output-buffer-limit replica` alone
+        self.disk_limit: LimitTimer = LimitTimer()  # for that limit as the backlog on disk extends it
+        self.is_far_behind: bool = False  # beyond the former, where Redis would have disconnected it
         self.seen_input_bytes: i64 = 0  # of its connection, at its last ACK or keepalive
         self.keepalives: i64 = 0  # the seconds in which it sent one
         self.keepalive_us: i64 = 0

@@ -290,6 +290,9 @@ class Replicas(ReplicationBackend):
         self.engine.statistics.sync_partial += 1
         replica.position = offset
         replica.read_log = read_log
+        replica.is_far_behind = (
+            offset < backlog.first
+        )  # until lag_limits.py has looked, at the iteration's end
         answer = b"+CONTINUE"
         if replica.supports_psync2:
             answer += b" " + stream.replication_id
@@ -445,12 +448,13 @@ class Replicas(ReplicationBackend):
         self.acknowledgement_wanted = self.stream.backlog is not None
 
     def count_good(self) -> int:
-        """The number of replicas whose last ACK is within min-replicas-max-lag."""
+        """The number of replicas whose last ACK is within min-replicas-max-lag, and that are not far behind."""
         longest_us = self.engine.config.settings.min_replicas_max_lag * 1_000_000
         good = 0
         for replica in self.by_client.values():
             if (
                 replica.state == ONLINE
+                and not replica.is_far_behind
                 and self.engine.loop_state.now_us - replica.acknowledged_us <= longest_us
             ):
                 good += 1

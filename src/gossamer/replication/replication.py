@@ -79,6 +79,7 @@ class Replication:
             engine.config.on_change(name, self.link.set_server_flags)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
             engine.config.on_change(name, self.replicas.refuse_or_allow_writes)
+        engine.config.on_change("replica-priority", self.link.on_priority_changed)
         engine.config.on_change("repl-backlog-size", self.resize_backlog)
         engine.config.on_change("safe-start-guard", self.follow_guard)
         self.replicas.protection.load(persistence.disk)

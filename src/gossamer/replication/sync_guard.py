@@ -169,7 +169,5 @@ class SyncGuard:
             fields[b"master_link_down_since_seconds"] = (
                 self.engine.loop_state.now_us - self.refused_us
             ) // 1_000_000
-        elif self.primary_is_outdated or (
-            self.engine.keyspace.size() == 0 and self.history.held().offset == 0
-        ):
+        elif self.primary_is_outdated:
             fields[b"slave_priority"] = 0  # Sentinels compare offsets, even those of different histories

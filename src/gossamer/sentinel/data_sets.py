@@ -10,21 +10,31 @@ from typing import Final
 
 from gossamer.base.copies import has_collapsed
 from gossamer.base.info import key_count, number_in
+from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.instances import ROLE_PRIMARY, ROLE_REPLICA, Instance
 
 RESTARTED_WITHIN_S: Final = 300
 REFUSAL_VALID_MS: Final = 5000
-FAR_BEHIND_BYTES: Final = 256 << 20  # by default, Redis disconnects a replica that lags by more
 
 
-def read_info(instance: Instance, fields: dict[str, str]) -> None:
+def read_info(core: SentinelCore, instance: Instance, fields: dict[str, str]) -> None:
     instance.keys = key_count(fields)
     instance.replication_id = fields.get("master_replid", "")
+    instance.stream_offset = number_in(fields, "master_repl_offset", 0)
     instance.refuses_primary = "master_sync_refused" in fields
     instance.has_quorum_log = "quorum_group" in fields
     uptime_s = number_in(fields, "uptime_in_seconds", RESTARTED_WITHIN_S)
     instance.is_unguarded_restart = uptime_s < RESTARTED_WITHIN_S and "safe_start_state" not in fields
+    # The primary's INFO is the older one, so the lag is at least this. A quorum's member fetches what it lacks.
+    primary = instance.primary
+    lacks_much = (
+        primary is not None
+        and not instance.has_quorum_log
+        and primary.replication_id == instance.replication_id
+        and primary.stream_offset - instance.stream_offset > REPLICA_HARD_BYTES
+    )
+    instance.far_behind_since_ms = (instance.far_behind_since_ms or core.now_ms) if lacks_much else 0
 
 
 def refuses_primary(core: SentinelCore, replica: Instance) -> bool:
@@ -63,7 +73,7 @@ def is_far_behind(replica: Instance, others: list[Instance]) -> bool:
     """Whether a replica is still catching up, so that its priority must not cost minutes of writes."""
     return any(
         other.replication_id == replica.replication_id != ""
-        and other.replica_offset - replica.replica_offset > FAR_BEHIND_BYTES
+        and other.replica_offset - replica.replica_offset > REPLICA_HARD_BYTES
         for other in others
     )
 

@@ -172,7 +172,8 @@ def is_eligible(core: SentinelCore, primary: Instance, replica: Instance) -> boo
     longest = primary.down_after_ms * LINK_DOWN_FACTOR
     if primary_is_down:
         longest += now - primary.subjectively_down_since_ms
-    return replica.primary_link_down_ms <= longest
+    behind_ms = now - replica.far_behind_since_ms if replica.far_behind_since_ms else 0
+    return max(replica.primary_link_down_ms, behind_ms) <= longest
 
 
 def preference(replica: Instance) -> tuple[bool, int, int, int, bool, bytes]:

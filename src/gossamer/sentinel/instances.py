@@ -230,6 +230,8 @@ class Instance:
         self.replica_offset: int = 0
         self.keys: int = 0
         self.replication_id: str = ""
+        self.stream_offset: int = 0  # under that ID, in either role
+        self.far_behind_since_ms: int = 0  # since when Redis would have kept this replica disconnected, or 0
         self.refuses_primary: bool = False  # INFO has master_sync_refused: the replica refuses to sync
         self.has_quorum_log: bool = False  # it belongs to a group of `durability quorum`
         self.is_unguarded_restart: bool = False  # it started a short while ago, without safe-start-guard

@@ -38,7 +38,7 @@ def refresh(core: SentinelCore, instance: Instance, info: bytes) -> bytes:
     instance.info = info
     fields = info_fields(info.decode("latin-1"))
     role = word_in(fields, "role")
-    data_sets.read_info(instance, fields)
+    data_sets.read_info(core, instance, fields)
     apply_run_id(core, instance, word_in(fields, "run_id"))
     instance.primary_link_down_ms = leading_integer(word_in(fields, "master_link_down_since_seconds")) * 1000
     if role == ROLE_REPLICA:

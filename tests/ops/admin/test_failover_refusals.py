@@ -5,7 +5,7 @@ import re
 import pytest
 
 from sim.tools.kit import KitWorld
-from sim.tools.systems import Replicated
+from sim.tools.systems import Replicated, Sentinels
 
 pytestmark = pytest.mark.slow
 
@@ -96,3 +96,42 @@ def test_the_journal_is_kept_if_the_successor_cannot_tell_its_role():
         world.before_request.pop()
         assert run.status == 1 and "The journal is kept" in run.text, run
         assert planned(world, f"failover {primary}").startswith("An earlier failover was interrupted")
+
+
+def with_an_empty_replica(world):
+    """Sentinels whose primary has failed while its only replica was empty, and waited for a snapshot."""
+    system = Sentinels(world)
+    primary, replica = system.servers
+    replica.kill()
+    primary.value("SET", "key", "value")
+    primary.value("SET", "more than the backlog", bytes(2 << 20))
+    primary.value("SAVE")
+    primary.value("CONFIG", "SET", "repl-diskless-sync-delay", 3600, "repl-diskless-sync", "yes")
+    replica.start()
+    world.sleep(12)
+    assert replica.info()["master_link_status"] == "down"
+    assert "promote" not in world.run(f"doctor {system.sentinels[0]}").text
+    primary.kill()
+    world.sleep(10 * world.failure_s)
+    return system, primary, replica
+
+
+def test_sentinels_wait_for_the_primary_rather_than_promote_an_empty_replica():
+    with KitWorld() as world:
+        system, primary, replica = with_an_empty_replica(world)
+        assert replica.info()["role"] == "slave"
+        diagnosis = world.run(f"doctor {system.sentinels[0]}").text
+        assert "has not synchronized" in diagnosis and "replica-priority" not in diagnosis
+        assert "has not synchronized" in world.run(f"failover {system.sentinels[0]} --force --yes").text
+        primary.start()
+        system.settle()
+        assert [each.value("GET", "key") for each in (primary, replica)] == [b"value"] * 2
+        assert replica.info()["slave_priority"] == "100"
+
+
+def test_an_empty_replica_is_promoted_if_it_is_named_and_keeps_its_priority():
+    with KitWorld() as world:
+        system, _, replica = with_an_empty_replica(world)
+        world.succeed(f"failover {system.sentinels[0]} --force --to {replica} --yes")
+        assert system.primary() is replica and replica.info()["role"] == "master"
+        assert replica.value("CONFIG", "GET", "replica-priority")[1] == b"100"

@@ -172,3 +172,16 @@ def test_a_silent_tls_handshake_may_mean_a_port_without_tls_unless_it_has_worked
 def test_the_plan_says_what_to_do_if_a_server_does_not_start():
     reading = Readings().add_sample(sample(0, down()))
     assert "check-aof" in examine(Collection([reading.sample])).incidents[0].remedy()
+
+
+def test_a_replica_that_is_far_behind_is_named_as_the_cause_of_refused_writes():
+    fields = {
+        "gossamer_version": "0.9.0",
+        "min_slaves_good_slaves": 0,
+        "master_repl_offset": 700 << 20,
+        "connected_slaves": 1,
+        "slave0": "ip=b,port=1,state=online,offset=0,lag=0",
+    }
+    alert = alerts(fields, fields)["min-replicas"]
+    assert "b:1 is 700" in alert.why
+    assert "caught up" in alert.remedy() and "missing replicas" not in alert.remedy()

@@ -307,6 +307,7 @@ SECTIONS: Final = {
         replica_diverged -
         replica_diverged_reason -
         slave_priority -
+        replica_priority_once_synced -
         slave_read_only -
         replica_announced -
         safe_start_state -

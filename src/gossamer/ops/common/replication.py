@@ -87,6 +87,8 @@ class ReplicationStatus:
         self.unlinked_s = fields.number("master_link_down_since_seconds")
         self.refusal = fields.get("master_sync_refused")  # why its guard refuses the primary's data set
         self.sync_error = fields.get("master_sync_last_error")  # why it could not load the snapshot
+        # Set while it reports priority 0 because it is empty and has not synchronized: its configured priority.
+        self.priority_once_synced = fields.number("replica_priority_once_synced")
         self.divergence = ""  # why its data differs from the primary's
         if fields.get("replica_diverged") == "1":
             self.divergence = fields.get("replica_diverged_reason") or "it could not apply a write"

@@ -95,9 +95,7 @@ def may_replace_primary(me: Peer, primary: Peer | None, others: Peers, is_overdu
     if not is_overdue and any(peer is None or not peer.role for peer in others.values()):
         return False
     rivals = [peer for peer in others.values() if peer is not None and peer.role == "slave"]
-    if not me.has_data() and (has_lost_data or any(peer.has_data() for peer in rivals)):
-        return False
-    return choose_successor([me, *rivals], Peer.candidate).best is me
+    return me.has_data() and choose_successor([me, *rivals], Peer.candidate).best is me
 
 
 def should_delay_stop(me: Peer, others: Peers) -> bool:

@@ -1,8 +1,8 @@
 """Chooses the replica that replaces a primary, for every tool, pod and remedy. No I/O.
 
-A replica is *marked* if it has `replica-priority 0` or `cluster-replica-no-failover yes`. Invariant: a marked replica
-is never chosen without an objection, and is never passed over if that would lose writes which only it has. The user
-then decides, by naming a replica.
+A replica is *marked* if it has `replica-priority 0` or `cluster-replica-no-failover yes`, or has not got its first data
+yet. Invariant: a marked replica is never chosen without an objection, and is never passed over if that would lose
+writes which only it has. The user then decides, by naming a replica.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.ops.common.replication import ReplicationStatus, copy_rank
 
 NO_PRIORITY: Final = "has replica-priority 0"
+UNSYNCHRONIZED: Final = "is empty and has not synchronized"
 NO_FAILOVER: Final = "has cluster-replica-no-failover yes"
 NO_MEMBER: Final = "is not a member of the shard's quorum, so it may lack acknowledged writes"
 T = TypeVar("T")
@@ -47,7 +48,9 @@ def mark_of(status: ReplicationStatus, refuses_failover: bool = False) -> str:
     if refuses_failover:
         return NO_FAILOVER
     info = status.info
-    # Gossamer also reports priority 0 by itself, to keep Sentinels from promoting an empty or damaged replica.
+    if status.priority_once_synced is not None and not status.sync_error:
+        return UNSYNCHRONIZED
+    # Gossamer also reports priority 0 by itself for a damaged replica, and up to 0.8.0 for an empty one with the guard.
     is_new = status.is_link_down and info.known_key_count() == 0 and (status.known_offset or 0) <= 1
     if info.get("slave_priority") != "0" or status.divergence or (is_new and "gossamer_version" in info):
         return ""

@@ -236,6 +236,9 @@ def plan_forced_promotion(run: FailoverRun, promotion: SentinelPromotion, old: A
         raise Stop(f"[ERR] {promotion.sentinel} does not reach {successor}: see {run.doctor_command()}.")
     priorities = {address: statuses[address].priority for address in reached if statuses[address].is_replica}
     changes = changes_to_force(successor, priorities)
+    if (own := statuses[successor].priority_once_synced) is not None:
+        # Only a change of its priority makes it report one, and the 0 that it reports must not be restored.
+        changes = {**changes, successor: (own, 2 if own == 1 else 1)}
 
     def promote() -> Address:
         if promotion.primary() == old and not has_failed(session, promotion.target, old):

@@ -182,7 +182,7 @@ def nonmember_risks(system: SystemWindow, replica: NodeSample) -> Iterator[Findi
         is_promotable = reported_settings(system.window, replica).get("cluster-replica-no-failover") == "no"
         setting = "cluster-replica-no-failover yes"
     else:
-        is_promotable = replica.info.number("slave_priority") not in (None, 0)
+        is_promotable = bool(replica.status.priority_once_synced or replica.info.number("slave_priority"))
         setting = "replica-priority 0"
     if is_promotable:
         yield Finding(

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gossamer.ops.common.amounts import number_of
+from gossamer.base.limits import REPLICA_SOFT_BYTES
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.replication import HEARD_WITHIN_S
-from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
+from gossamer.ops.diagnosis.actions import AwaitSync, Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import is_member, lacks_most_keys, may_have_keys, was_replica
 from gossamer.ops.diagnosis.changed_settings import is_lowered, is_raised
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
@@ -266,6 +267,19 @@ def stalled_replicas(before: NodeSample, primary: NodeSample) -> list[str]:
     ]
 
 
+def far_behind_replicas(primary: NodeSample) -> dict[str, int]:
+    """The bytes that each online replica lacks, if Gossamer may not count it for that reason."""
+    offset = primary.status.known_offset
+    if offset is None or "gossamer_version" not in primary.info:
+        return {}
+    lags = {
+        str(address): offset - acknowledged
+        for address, entry in primary.status.entries.items()
+        if entry.get("state") == "online" and (acknowledged := entry.number("offset")) is not None
+    }
+    return {address: lag for address, lag in lags.items() if lag >= REPLICA_SOFT_BYTES}
+
+
 def missing_replicas(system: SystemWindow, primary: NodeSample, lag_max_s: int) -> str:
     """Sentences, each after a space, about the replicas that do not count."""
     states = {
@@ -273,11 +287,14 @@ def missing_replicas(system: SystemWindow, primary: NodeSample, lag_max_s: int) 
         for node in system.shards[primary.shard]
         if node is not primary and not node.status.is_linked
     }
+    behind = far_behind_replicas(primary)
     for address, entry in primary.status.entries.items():
         if entry.get("state") != "online":
             states[str(address)] = "is still loading the data"
         elif (lag_s := entry.number("lag") or 0) > lag_max_s:
             states[str(address)] = f"has not acknowledged for {lag_s} s"
+        elif str(address) in behind:
+            states[str(address)] = f"is {size_text(behind[str(address)])} behind"
         else:
             states.pop(str(address), None)
     return f" {listed((f'{address} {state}' for address, state in states.items()), '; ')}." if states else ""
@@ -311,16 +328,20 @@ def refused_writes(system: SystemWindow, node: NodeSample, good: int, needed: in
         loses="those writes if the primary fails",
         is_alternative=True,
     )
+    behind = far_behind_replicas(node)
+    steps = [Step(f"Wait until {address} has caught up", AwaitSync(address)) for address in behind]
+    if good + len(behind) < (needed or good + 1):
+        steps += bring_back_steps(node)
     return Finding(
         NOTICE if system.has_new_role(node.shard) else CRITICAL,
         MIN_REPLICAS,
         Place.of(node),
         "The primary refuses all writes, because it has too few replicas",
         f"min-replicas-to-write is {needed or 'not met'}, "
-        f"and {number_of(good, 'replica is', 'replicas are')} online and within min-replicas-max-lag."
+        f"and {number_of(good, 'replica counts', 'replicas count')}."
         f"{missing_replicas(system, node, lag_max_s or 10)}{system.errors_sentence([node], 'NOREPLICAS')}",
         since=max([*lost_since, *late_since], default=0.0),
-        steps=[*bring_back_steps(node), without_replicas],
+        steps=[*steps, without_replicas],
         explains=("NOREPLICAS",),
         leads_to=("down",),
     )

@@ -31,7 +31,7 @@ from gossamer.ops.sampling.sentinel_views import (
     misaddressed_peers,
     quorum_reply,
 )
-from gossamer.ops.topology.successor import NO_PRIORITY
+from gossamer.ops.topology.successor import NO_PRIORITY, UNSYNCHRONIZED
 
 NO_SENTINEL_QUORUM: Final = Kind(
     "no-quorum", "Too few Sentinels are reachable to agree on a failover, or they share one ID."
@@ -134,6 +134,8 @@ def promotion_obstacle(system: SystemWindow, view: SentinelView, replica: Watche
     """Why a Sentinel would not promote a replica; empty if it would."""
     node = system.answering(replica.address)
     priority = node.info.get("slave_priority") if node else replica.fields.get("slave-priority")
+    if node is not None and node.status.priority_once_synced:
+        return "" if is_loading_data(system, node) and primary_in(system) is not None else UNSYNCHRONIZED
     if priority == "0":
         return NO_PRIORITY
     if replica.is_down or "disconnected" in replica.flags:
@@ -173,7 +175,9 @@ def missing_candidate(system: SystemWindow, view: SentinelView, primary: NodeSam
     without_priority = [
         node
         for node in system.servers
-        if node.role == REPLICA and node.info.get("slave_priority") == "0" and not node.status.quorum.state
+        if node.role == REPLICA
+        and node.info.get("slave_priority") == "0"
+        and not (node.status.quorum.state or node.status.priority_once_synced)
     ]
     if without_priority:
         best = successor_among(without_priority).best
