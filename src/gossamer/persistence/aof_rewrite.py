@@ -124,6 +124,8 @@ class Rewrites:
         self.child_status: i64 = 0
         self.catching_up: bool = False  # a rewrite has started and is waiting for a sync
         self.scheduled: bool = False
+        # A quorum member may have to cut its log (replication/quorum/truncation.py), which a rewrite would prevent.
+        self.keeps_files: bool = False
         self.postponements: i64 = 0  # since a rewrite last ended
         self.base_is_rdb: bool = True
         self.since_s: i64 = -1
@@ -629,7 +631,7 @@ class Rewrites:
         if self.scheduled or self.state == FIRST_REWRITE:
             return True
         percentage = self.config.settings.auto_aof_rewrite_percentage
-        if self.state != ON or percentage == 0:
+        if self.state != ON or percentage == 0 or self.keeps_files:
             return False
         size = self.current_bytes()
         if size <= self.config.settings.auto_aof_rewrite_min_size:

@@ -65,8 +65,8 @@ def test_members_that_stop_one_after_another_need_no_full_sync(stops, is_power_f
     assert shard.counts["full syncs"] == 0
 
 
-@pytest.mark.parametrize("is_power_failure", [False, True])
-def test_a_member_with_uncommitted_writes_that_starts_last_drops_them(is_power_failure):
+@pytest.mark.parametrize(("is_power_failure", "is_rewrite_due"), [(False, False), (True, True)])
+def test_a_member_with_uncommitted_writes_that_starts_last_drops_them(is_power_failure, is_rewrite_due):
     shard = formed()
     a, b, c = shard.members
     for node in (c, b, a):
@@ -80,7 +80,11 @@ def test_a_member_with_uncommitted_writes_that_starts_last_drops_them(is_power_f
     assert c.server.machine.is_serving
     write_variously(shard, c)
     a.primary = c
+    a.settings["auto-aof-rewrite-min-size"] = 1 if is_rewrite_due else 1 << 26
+    shard.latency_ms = 60  # so that the rewrite would begin before the reply to PSYNC
     a.start()
+    shard.wait(3000)
+    shard.latency_ms = 2
     assert_equal_data(shard, c)
     assert (shard.counts["full syncs"], shard.counts["logs cut"]) == (0, 1)
     assert uncommitted not in shard.data_of(a)

@@ -203,6 +203,7 @@ class QuorumService(QuorumHooks):
     def forget_loaded_log(self) -> None:
         self.supply.begin(LogIndex())
         self.truncation.index = None
+        self.persistence.rewrites.keeps_files = False
 
     def membership_in(self, fields: dict[bytes, bytes]) -> Membership | None:
         text = fields.get(MEMBERSHIP_FIELD, b"")
@@ -268,6 +269,7 @@ class QuorumService(QuorumHooks):
         self.link.set_server_flags()
         self.machine.address = own_address(self.link, b"")
         self.persistence.snapshots.is_recovering = True  # until a tick finds otherwise
+        self.persistence.rewrites.keeps_files = self.truncation.is_possible()  # likewise
         self.machine.enable(self.own_vote(), membership, state)
         self.persistence.rewrites.add_checksums()
         self.start_timer()
@@ -561,9 +563,14 @@ class QuorumService(QuorumHooks):
         return upstream.position.offset if self.catching_up.is_behind(machine.acknowledged()) else i64(0)
 
     def hold_save_points(self) -> None:
-        """A periodic save would take the processor and the disk from a member that the group is waiting for."""
+        """A periodic save would take the processor and the disk from a member that the group is waiting for.
+
+        An automatic rewrite waits only until the member has found its primary, for a few seconds at most.
+        """
         machine = self.machine
         is_starting: bool = machine.ticks < STARTING_TICKS and not machine.is_serving
+        if not is_starting or self.link.state == CONNECTED:
+            self.persistence.rewrites.keeps_files = False
         is_syncing: bool = self.link.state == TRANSFER or self.link.state == LOADING
         self.persistence.snapshots.is_recovering = self.is_on() and (
             is_starting or is_syncing or self.catch_up_target() > 0
