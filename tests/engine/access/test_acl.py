@@ -162,9 +162,10 @@ def test_a_selector_may_span_arguments_but_must_end():
 
 def test_the_default_user_cannot_be_removed():
     world = World()
-    assert (
-        world.line(world.client(), "ACL DELUSER default") == b"-ERR The 'default' user cannot be removed\r\n"
-    )
+    admin = world.client()
+    assert world.line(admin, "ACL SETUSER app") == b"+OK\r\n"
+    assert world.line(admin, "ACL DELUSER app default") == b"-ERR The 'default' user cannot be removed\r\n"
+    assert world.line(admin, "ACL USERS") == b"*2\r\n$3\r\napp\r\n$7\r\ndefault\r\n"
 
 
 # -- what it costs -------------------------------------------------------------------------------------------

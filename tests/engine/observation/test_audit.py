@@ -50,7 +50,7 @@ CASES = [
     ("AUTH ops pw", None),
     ("ACL DELUSER hunter2", None),
     ("ACL DELUSER app hunter2", ": ACL DELUSER app"),
-    ("ACL DELUSER >hunter2 default", ": ACL DELUSER failed, but may have been applied in part"),
+    ("ACL DELUSER >hunter2 default", None),
     ("ACL LOG", None),
     ("ACL LOG RESET", ": ACL LOG RESET"),
     ("ACL LOAD", None),

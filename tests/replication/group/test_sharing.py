@@ -137,6 +137,16 @@ def test_a_login_does_not_pass_to_a_later_user_of_the_same_name(group):
         earlier("INCR", "n")
 
 
+def test_a_refused_deletion_of_users_deletes_nobody_on_any_member(group):
+    members = [session(node) for node in (group.primary, *group.replicas)]
+    assert members[0]("ACL", "SETUSER", "app") == b"OK"
+    for admin in members:
+        with pytest.raises(redis.ResponseError, match="cannot be removed"):
+            admin("ACL", "DELUSER", "app", "default")
+    wait_s(group, 0.3)
+    assert [b"app" in admin("ACL", "USERS") for admin in members] == [True] * 3
+
+
 def test_a_change_without_a_majority_is_not_acknowledged_and_is_undone(group):
     old = group.primary
     admin = session(old)

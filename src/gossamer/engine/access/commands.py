@@ -141,12 +141,12 @@ def acl_setuser(client: Caller, argv: list[bytes]) -> None:
 
 
 def acl_deluser(client: Caller, argv: list[bytes]) -> None:
+    if DEFAULT_USER in argv[2:]:
+        raise CommandError(b"ERR The 'default' user cannot be removed")
     if client.engine.shared_changes.defer(client, argv):
         return
     deleted: i64 = 0
     for name in argv[2:]:
-        if name == DEFAULT_USER:
-            raise CommandError(b"ERR The 'default' user cannot be removed")
         if remove_user(client.engine, name):
             deleted += 1
         client.engine.shared_changes.record(client, [USER + name])

@@ -98,7 +98,7 @@ def login_name(command_name: bytes, argv: list[bytes]) -> bytes:
 
 LOGINS: Final = (b"auth", b"hello")
 # An error leaves the earlier arguments of these in force.
-STEPWISE: Final = (b"acl|deluser", b"sentinel|set", b"sentinel|debug")
+STEPWISE: Final = (b"sentinel|set", b"sentinel|debug")
 AUDITED: Final[dict[bytes, Shown]] = {
     # flushes
     b"flushall": everything,
