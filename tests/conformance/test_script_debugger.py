@@ -37,6 +37,7 @@ LONG = "\n".join(f"local a{i} = {i}" for i in range(1, 31)) + "\nreturn a1"
 ENDLESS = "while true do end"
 
 SESSIONS: dict[str, tuple[str, str]] = {
+    "brackets": ("--[[ [[\n]] local a = [[[[]]\nreturn a", "w|s|p a|e [[b[[]]|c"),
     "steps": (
         SCRIPT,
         "s|step|next|N|p|print a|p b|p nosuch|p KEYS|t|s|s|t|p|p n|c|p|s|s|s|s|s|s|s|s|s|s|s|s|s|s|s|s|s",
@@ -100,6 +101,8 @@ def test_sessions_of_the_debugger_are_those_of_the_real_servers(compat: str) -> 
         ):
             for mode in ("YES", "SYNC"):
                 for name, (script, requests) in SESSIONS.items():
+                    if (name, compat) == ("brackets", "valkey:8.0"):
+                        continue  # the build of Debian refuses the script
                     outcomes = []
                     for server in (ours, theirs):
                         answers = session(server, mode, script, requests)

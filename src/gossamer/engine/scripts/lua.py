@@ -130,7 +130,7 @@ class LuaHost:
         source = self.checked(text, name, is_main)
         if isinstance(source, bytes):
             return False, source
-        return source.respelled() if source.changes else False
+        return source.respelled() if source.changes or source.text is not text else False
 
     def is_debugging(self) -> bool:
         return False

@@ -2,7 +2,7 @@
 
 Owns: a bare Lua 5.1 runtime that only parses (it runs nothing), and the rewriting. Must not know its callers.
 
-Invariants: whatever Lua 5.1 rejects is rejected, with its message; line numbers are preserved, because errors
+Invariants: whatever Redis's Lua 5.1 rejects is rejected, with its message; line numbers are preserved, because errors
 report them; `Source` finds the same tokens as LuaJIT, or a script could get a library without its read-only proxy.
 """
 
@@ -11,6 +11,7 @@ from typing import Any, Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import find_byte, same_bytes
+from gossamer.engine.scripts.lua_brackets import NESTING_REFUSED, as_written, with_raised_levels
 from gossamer.engine.scripts.lupa_modules import load_lupa
 
 _PARSE: Final = b"""
@@ -128,6 +129,15 @@ class SyntaxChecker:
             encoding=None, register_eval=False, register_builtins=False, max_memory=max_bytes
         )
         self.parse: Any = self.runtime.execute(_PARSE)
+
+    def checked(self, text: bytes, name: bytes, is_main: bool) -> "Source | bytes":
+        """The scanned source, or the error message of Redis's Lua."""
+        problem = self.problem(text, name)
+        if problem is None or NESTING_REFUSED not in problem:
+            return Source(text, is_main) if problem is None else problem
+        raised = with_raised_levels(text)
+        problem = self.problem(raised, name)
+        return Source(raised, is_main) if problem is None else as_written(problem, text)
 
     def problem(self, text: bytes, name: bytes) -> bytes | None:
         """Lua's error message; None if the text is valid."""

@@ -184,8 +184,7 @@ class EngineLuaHost(LuaHost):
 
     def checked(self, text: bytes, name: bytes, is_main: bool) -> Source | bytes:
         try:
-            problem = self.scripts.syntax_checker().problem(text, name)
-            return Source(text, is_main) if problem is None else problem
+            return self.scripts.syntax_checker().checked(text, name, is_main)
         except Exception as bug:
             self.scripts.backends.log.bug("compiling a script", bug)
             return b"internal error"
