@@ -98,6 +98,48 @@ def test_every_name_that_fakeredis_exports_is_there() -> None:
         assert [name for name in theirs.__all__ if not hasattr(ours, name)] == []
 
 
+def reported_release(client) -> list[str]:
+    """The major and minor versions in INFO. The emulated Valkey 8.0 has a later patch release than fakeredis's."""
+
+    async def ask() -> dict:
+        async with client:
+            return await client.info("server")
+
+    info = asyncio.run(ask()) if hasattr(client, "__aenter__") else client.info("server")
+    return [info.get(name, "").rpartition(".")[0] for name in ("redis_version", "valkey_version")]
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        *(
+            f"fake.Fake{variant}{product}{made}"
+            for product in ("Redis", "Valkey")
+            for variant in ("", "Strict", "Async")
+            for made in ("()", "(host='release')", ".from_url('redis://release')")
+        ),
+        "fake.FakeRedis(server=fake.FakeServer())",
+        "fake.FakeRedis(server=fake.FakeServer(server_type='valkey'))",
+        "fake.FakeRedis(server_type='valkey')",
+        "fake.FakeRedis(version=(7, 4))",
+        "fake.FakeRedis(version='7.4.0-rc1')",
+        "fake.FakeRedis.from_url('redis://release', version='7.2')",
+        "fake.FakeRedis.from_url('unix:///release')",
+        "redis.Redis(connection_pool=redis.ConnectionPool(connection_class=fake.FakeRedisConnection))",
+        "redis.asyncio.Redis.from_url('redis://release', connection_class=fake.FakeAsyncRedisConnection)",
+        "fake.FakeRedis(server=tcp.fake_server)",
+    ],
+)
+def test_a_fake_reports_the_release_that_fakeredis_reports(call: str) -> None:
+    if "Valkey" in call:
+        pytest.importorskip("valkey")
+    reported = []
+    for module in (fakeredis, pytest.importorskip("fakeredis", minversion="2.42")):
+        with module.TcpFakeServer(("127.0.0.1", 0), bind_and_activate=False) as tcp:
+            reported.append(reported_release(eval(call, {"fake": module, "redis": redis, "tcp": tcp})))
+    assert reported[0] == reported[1]
+
+
 def test_a_dropped_client_frees_its_server() -> None:
     def engines() -> int:
         gc.collect()

@@ -21,6 +21,7 @@ from redis.retry import Retry
 
 import gossamer
 from gossamer.base.errors import CommandError
+from support.in_process.kit import frozen_in_2012
 from support.sanitizer import SANITIZED
 from support.servers import wait_until
 
@@ -331,12 +332,6 @@ def test_a_fatal_durability_error_ends_the_server_and_not_the_process(server: go
         client.ping()
     server.restart()
     assert client.ping()
-
-
-def frozen_in_2012() -> Any:
-    """freezegun reads every attribute of every module. Other tests leave some that then import more, and fail."""
-    lazy_modules = ["langchain", "langgraph", "langsmith", "redisvl"]
-    return pytest.importorskip("freezegun").freeze_time("2012-01-14", ignore=lazy_modules)
 
 
 def test_the_server_follows_a_frozen_clock(server: gossamer.Server) -> None:

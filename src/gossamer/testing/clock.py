@@ -19,7 +19,7 @@ from mypy_extensions import i64
 from gossamer.base.clock import Clock
 from gossamer.server.clock import SystemClock
 
-FOLLOWED_FROM_US = 10_000  # follow a mocked time.time() if it differs by more than this; less is noise
+FOLLOWED_FROM_US = 10_000  # time-machine patches time.time() in place; a smaller difference is noise
 
 
 def wall_us() -> int | None:
@@ -67,7 +67,8 @@ class TestClock(Clock):
         now_us = self.system.wake_us()
         seen_us = wall_us()
         travelled_us = 0 if seen_us is None else seen_us - int(now_us + self.system.steps_us)
-        self.travelled_us = travelled_us if abs(travelled_us) > FOLLOWED_FROM_US else 0
+        is_followed = abs(travelled_us) > FOLLOWED_FROM_US or type(time.time) is not BuiltinFunctionType
+        self.travelled_us = travelled_us if is_followed else 0
         self.steps_us = self.system.steps_us + self.travelled_us + self.skipped_us
         return now_us + self.shifted_us if self.stopped_at_us is None else self.stopped_at_us
 

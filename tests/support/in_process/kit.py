@@ -1,5 +1,6 @@
-"""Single connections to the test kit's nodes, and waiting by a topology's clock."""
+"""Single connections to the test kit's nodes, waiting by a topology's clock, and a frozen clock."""
 
+import pytest
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -15,6 +16,12 @@ def connection_to(node, *login):
 def call(connection, *argv):
     connection.send_command(*argv)
     return connection.read_response()
+
+
+def frozen_in_2012():
+    """freezegun reads every attribute of every module. Other tests leave some that then import more, and fail."""
+    lazy_modules = ["langchain", "langgraph", "langsmith", "redisvl"]
+    return pytest.importorskip("freezegun").freeze_time("2012-01-14", ignore=lazy_modules)
 
 
 def wait_s(topology, seconds):

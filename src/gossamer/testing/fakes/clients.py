@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from redis.backoff import NoBackoff
 
-from gossamer.testing.fakes.server import FakeServer, Version
+from gossamer.testing.fakes.server import DEFAULT_VERSION, FakeServer, Version
 from gossamer.testing.transport.connections import (
     AsyncInProcess,
     InProcess,
@@ -57,7 +57,7 @@ class FakeConnectionBase(InProcess):
         self,
         *args: Any,
         server: FakeServer | None = None,
-        version: Version = (7,),
+        version: Version = DEFAULT_VERSION,
         server_type: str = "redis",
         connected: bool = True,
         **options: Any,
@@ -143,7 +143,7 @@ class FakeClient:
             options["host"] = f"fake-{os.urandom(8).hex()}"
             if own.get("server") is None:
                 own["server"] = FakeServer.private(
-                    options["host"], own.get("version", (7,)), own["server_type"]
+                    options["host"], own.get("version", DEFAULT_VERSION), own["server_type"]
                 )
                 own["server"].connected = own.get("connected", True)
         self.pool_wanted = (is_new, own, kind)

@@ -16,16 +16,21 @@ from typing import Any, ClassVar, Self
 from gossamer.base.compat import compat_for
 from gossamer.testing.directives import Value
 from gossamer.testing.fakes import server_pool
+from gossamer.testing.fakes.expiry import PromptExpiry
 from gossamer.testing.runtime.runtime import RUNTIMES
 from gossamer.testing.server import Server
 from gossamer.testing.transport.sockets import ClientSocket
 
 SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are accepted, but not emulated
 Version = tuple[int, ...] | int | str | float
+DEFAULT_VERSION = (8,)  # fakeredis's, for every kind of server
 
 
 def parts_of(version: Version) -> tuple[int, ...]:
-    return version if isinstance(version, tuple) else tuple(int(part) for part in str(version).split("."))
+    """The numbers of a version. A pre-release such as "8.0-rc1" counts as its release."""
+    if isinstance(version, tuple):
+        return version
+    return tuple(int(part) for part in str(version).partition("-")[0].split("."))
 
 
 @cache
@@ -69,7 +74,7 @@ class FakeServer:
 
     def __init__(
         self,
-        version: Version = (8,),
+        version: Version = DEFAULT_VERSION,
         server_type: str = "redis",
         config: Mapping[Any, Value] | None = None,
     ) -> None:
@@ -96,6 +101,7 @@ class FakeServer:
                     self.reusable = server_pool.acquire(self.compat)
                     self.started = self.reusable.server
                 self.started.runtime.is_isolated = True
+                self.started.runtime.before_iteration = PromptExpiry().before_iteration
             return self.started
 
     def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:

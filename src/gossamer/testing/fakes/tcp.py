@@ -6,7 +6,7 @@ import socketserver
 import threading
 
 from gossamer.system.sockets import REUSES_ADDRESS
-from gossamer.testing.fakes.server import FakeServer, Version
+from gossamer.testing.fakes.server import DEFAULT_VERSION, FakeServer, Version
 
 
 class TcpFakeServer(socketserver.ThreadingTCPServer):
@@ -20,7 +20,7 @@ class TcpFakeServer(socketserver.ThreadingTCPServer):
         server_address: tuple[str, int],
         bind_and_activate: bool = True,
         server_type: str = "redis",
-        server_version: Version = (8, 0),
+        server_version: Version = DEFAULT_VERSION,
     ) -> None:
         self.ended = threading.Event()
         self.fake_server = FakeServer(server_version, server_type, {"protected-mode": False})

@@ -113,6 +113,8 @@ class Instance:
         self.is_executing = True
         self.poller.was_polled = False
         try:
+            if self.runtime.before_iteration is not None:
+                self.runtime.before_iteration(self)
             loop.iterate()
         except BaseException as end:
             self.log.warning(f"The server ends: {end}")
@@ -272,12 +274,12 @@ class DataInstance(Instance):
         if not self.is_stopped and not self.run(lambda: self.server.persistence.before_shutdown(None, False)):
             raise OSError("\n".join(["the server could not save its data:", *list(self.log.lines)[-5:]]))
 
-    def expire_due(self) -> None:
-        """Remove the keys that expire in the current millisecond, which Redis would keep until its end."""
+    def expire_due(self, includes_now: bool = True) -> None:
+        """Remove the expired keys. `includes_now`: also those of this millisecond, which Redis keeps until its end."""
         engine = self.server.engine
         if engine.debug.active_expire:
             engine.begin_iteration()
-            engine.state.set_time(engine.state.now_ms + 1)
+            engine.state.set_time(engine.state.now_ms + int(includes_now))
             for _ in range(2):  # the first call may only finish a sweep that was already in progress
                 self.server.cron.expire_cycle.sweep(1 << 40)
             engine.end_iteration()
@@ -329,6 +331,7 @@ class Runtime:
         self.is_closing = False
         # Whether no server is waiting for another to time out. Only a Group can tell.
         self.is_settled: Callable[[], bool] | None = None
+        self.before_iteration: Callable[[Instance], None] | None = None
         RUNTIMES.add(self)
 
     def add(
