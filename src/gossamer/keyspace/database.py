@@ -1497,6 +1497,15 @@ class Database:
             return self.expiring() > 0
         return self.table.sweep_at != 0 or self.table.earliest_of_all < self.state.now_ms
 
+    def may_expire_by(self, time_ms: i64) -> bool:
+        """Whether a key, field or member may have an expire time of `time_ms` or earlier."""
+        tables = [self.table] if self.by_slot is None else self.by_slot.all
+        hashes = self.timed_hashes.hashes
+        for table in tables if hashes is None else [*tables, hashes]:
+            if table.sweep_at != 0 or table.earliest_of_all <= time_ms:
+                return True
+        return False
+
     def eligible_keys(self, with_expire: bool) -> i64:
         """Number of keys that may be evicted: all, or those with an expire time."""
         return self.expiring() if with_expire else self.size()

@@ -43,10 +43,5 @@ class PromptExpiry:
 
 
 def may_expire_by(keyspace: Keyspace, now_ms: int) -> bool:
-    """Whether a key or field may have an expire time of `now_ms` or earlier."""
-    for database in keyspace.databases[: keyspace.state.used_databases]:
-        tables = [database.table] if database.by_slot is None else database.by_slot.all
-        for table in (*tables, database.timed_hashes.hashes):
-            if table is not None and (table.sweep_at or table.earliest_of_all <= now_ms):
-                return True
-    return False
+    used = keyspace.databases[: keyspace.state.used_databases]
+    return any(database.may_expire_by(now_ms) for database in used)
