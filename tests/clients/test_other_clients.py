@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from support.servers import ServerAbsent, ServerPool
+from support.servers import ServerAbsent, ServerPool, free_port, wait_until
+from support.systems.groups import GroupOfProcesses
 
 pytestmark = pytest.mark.peers
 
@@ -49,7 +51,9 @@ def cli(port: int, *arguments: str, stdin: str = "") -> str:
     return run(program("redis-cli"), "-p", str(port), *arguments, stdin=stdin).rstrip("\n")
 
 
-def test_ioredis(port: int) -> None:
+@pytest.fixture
+def environment() -> dict[str, str]:
+    """One in which Node finds ioredis."""
     node = program("node")
     environment = dict(os.environ)
     environment.setdefault("NODE_PATH", str(NODE_MODULES))
@@ -58,7 +62,35 @@ def test_ioredis(port: int) -> None:
     )
     if probe.returncode != 0:
         pytest.skip("ioredis is absent")
-    assert run(node, str(HERE / "ioredis_session.js"), str(port), environment=environment).strip() == "ok"
+    return environment
+
+
+def test_ioredis(port: int, environment: dict[str, str]) -> None:
+    output = run(program("node"), str(HERE / "ioredis_session.js"), str(port), environment=environment)
+    assert output.strip() == "ok"
+
+
+def test_the_guides_options_for_ioredis_repeat_no_write_in_a_slow_handover(environment) -> None:
+    guide = (HERE.parents[1] / "docs/guides/high-availability.md").read_text("utf-8")
+    (options,) = re.findall(r"(?m)^\| ioredis .*?`(.*?)`", guide)
+    with GroupOfProcesses() as group:
+        primary, (successor, _) = group.primary(), group.followers()
+        assert primary.value("CONFIG", "SET", "group-sentinel-port", sentinel_port := free_port()) == b"OK"
+        options += f", name: 'mymaster', sentinels: [{{host: '127.0.0.1', port: {sentinel_port}}}]"
+        words = [program("node"), HERE / "ioredis_handover.js", options]
+        with subprocess.Popen(
+            words, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as client:
+            try:
+                assert client.stdout.readline() == b"connected\n"
+                wait_until(lambda: "cmd=subscribe" in primary.value("CLIENT", "LIST").decode())
+                group.hand_over(successor)
+                assert primary.value("LLEN", "writes") == 1  # so it forwards to the successor
+                successor.suspend()
+                client.communicate(b"%d\n" % successor.pid, TIMEOUT_S)
+            finally:
+                client.kill()
+        assert successor.value("LRANGE", "writes", 0, -1) == [b"before", b"during", b"after"]
 
 
 def test_redis_cli_shows_replies_of_every_kind(port: int) -> None:

@@ -14,7 +14,6 @@ function openIoredis(options = {}) {
     sentinelPassword: SENTINEL_PASSWORD,
     failoverDetector: true,
     sentinelCommandTimeout: 500,
-    disconnectTimeout: 100,
     ...(SSL_CERT_FILE && { tls: {}, sentinelTLS: {}, enableTLSForSentinelMode: true }),
     ...options,
   }).on("error", console.error);
