@@ -10,15 +10,15 @@ import pytest
 from gossamer.cluster.nodes_file import read_file
 from gossamer.ops.cluster.moved_keys import baseline_from_journal
 from support.released_clusters import KEYS, job, stored_cluster
-from support.servers import wait_until
-from support.tools.data_path import do, succeeds
+from support.servers import ServerProcess, wait_until
+from support.tools.data_path import AT_ONCE, at, do, succeeds
 
 pytestmark = pytest.mark.usefixtures("simulated")
 
 VALUES = {key.encode(): key.encode() for key in KEYS}
 
 
-@pytest.fixture(params=["0.7.0"])
+@pytest.fixture(params=["0.7.0", "0.8.0"])
 def released(request):
     return Path(__file__).parent / "data/released" / request.param / "cluster"
 
@@ -118,3 +118,20 @@ def test_rolling_restarts_only_the_remaining_node(start, resume):
     remaining, done = resume("rolling", cluster)
     assert remaining.info()["run_id"] not in before and done.info()["run_id"] in before
     assert values_on(remaining) == values_on(done) == VALUES
+
+
+@pytest.mark.parametrize("released", ["0.8.0"], indirect=True)
+def test_a_forced_failover_resumes_after_its_servers_have_restarted(released, simulated):
+    """After the restarts, only the journal shows that the successor's history continues that of the other replica."""
+    recorded = released.parent / "failover"
+    shutil.copytree(recorded / "state", simulated.directory / "state", dirs_exist_ok=True)
+    dead = ServerProcess("gossamer", start=False)
+    successor = ServerProcess("gossamer", AT_ONCE, start=False)
+    other = ServerProcess("gossamer", ["--replicaof", "127.0.0.1", str(dead.port)], start=False)
+    for number, server in enumerate((successor, other)):
+        shutil.copytree(recorded / f"node-{number}", server.directory, dirs_exist_ok=True)
+        server.start()
+    succeeds("failover", f"{at(successor)},{at(other)}", "--force", "--to", successor, "--yes")
+    other.wait_for_info(master_port=str(successor.port), master_link_status="up")
+    assert {key: do(other, ["GET", key]) for key in do(other, "KEYS *")} == VALUES | {b"later": b"1"}
+    assert not any((simulated.directory / "state").rglob("*.json"))

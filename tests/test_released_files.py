@@ -25,15 +25,19 @@ from support.released_files import (
     run,
     site,
 )
+from support.samples.records import order, order_fields
 from support.servers import ServerProcess, free_port, wait_until
 from support.tools.data_path import do, fails, succeeds
 from support.tools.live_copies import copying
 from support.tools.manager import run_json
 from support.tools.standby_pairs import Run, done, status, wait_until_healthy
 
-RELEASES = [Path(__file__).parent / "data/released" / version for version in ("0.5.0", "0.6.0", "0.7.0")]
+RELEASES = [
+    Path(__file__).parent / "data/released" / version for version in ("0.5.0", "0.6.0", "0.7.0", "0.8.0")
+]
 since_0_6_0 = pytest.mark.parametrize("released", RELEASES[1:], ids=lambda path: path.name)
 since_0_7_0 = pytest.mark.parametrize("released", RELEASES[2:], ids=lambda path: path.name)
+since_0_8_0 = pytest.mark.parametrize("released", RELEASES[3:], ids=lambda path: path.name)
 site_kinds = pytest.mark.parametrize(
     "kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)]
 )
@@ -114,6 +118,19 @@ def test_a_snapshot_of_a_weighted_policy_has_idle_times_and_frequencies(released
         assert run(server, "OBJECT IDLETIME hot") < 500 < run(server, "OBJECT IDLETIME cold")
         assert run(server, "OBJECT FREQ hot") > run(server, "OBJECT FREQ cold")
         assert run(server, "MGET cold hot") == [b"1", b"2"]
+
+
+@since_0_8_0
+@pytest.mark.parametrize("compresses", ["yes", "no"])
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_the_files_of_a_compressing_server_open_with_either_setting(
+    released, appendonly, compresses, tmp_path
+):
+    shutil.copytree(released / "compressed", tmp_path, dirs_exist_ok=True)
+    with gossamer.Server(dir=tmp_path, appendonly=appendonly, value_compression=compresses) as server:
+        assert run(server, "GET text") == order(0)
+        assert run(server, "LRANGE list 0 -1") == [*map(order, range(13))]
+        assert server.client(decode_responses=True).hgetall("hash") == order_fields(0)
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from gossamer.testing.server import Server as Server
     from gossamer.testing.server import mock_redis as mock_redis
 
-__version__: Final = "0.8.0"
+__version__: Final = "0.9.0"
 
 # Loaded on first use: a server that starts needs none of them.
 _LAZY: Final = {

@@ -121,7 +121,9 @@ def test_a_recording_is_replayed_as_the_same_lines(run, tmp_path) -> None:
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("name", ["monitor/0.4.0", "0.6.0/monitor/recording", "0.7.0/monitor/recording"])
+@pytest.mark.parametrize(
+    "name", ["monitor/0.4.0", "0.6.0/monitor/recording", "0.7.0/monitor/recording", "0.8.0/monitor/recording"]
+)
 def test_a_released_recording_is_replayed_as_the_lines_that_it_printed(run, name) -> None:
     released = Path(__file__).parents[1] / "data/released"
     replayed = run("--replay", str(released / f"{name}.jsonl"), "--csv")

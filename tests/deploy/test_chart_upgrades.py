@@ -251,7 +251,7 @@ def values_of(version):
 
 
 @pytest.mark.sample(3)
-@pytest.mark.parametrize("version", ["0.3.0", "0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("version", ["0.3.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 @pytest.mark.parametrize("topology", ["standalone", "group", "sentinel", "cluster"])
 def test_released_values_work_without_the_new_ones(tmp_path, topology, version):
     """`--reuse-values` replaces the chart's values.yaml by the installed one."""

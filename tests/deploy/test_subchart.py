@@ -71,7 +71,7 @@ def test_with_template_only_or_a_newer_layout_it_is_that_of_0_4_0(render, own, s
         {"nameOverride": "other"},
     ],
 )
-@pytest.mark.parametrize("version", ["0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("version", ["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 def test_the_layout_is_that_of_the_releases_since_0_5_0(render, own, version):
     assert layout(render(own | FEATURES, CLASSES)) == layout(render(own | FEATURES, CLASSES, version))
 
@@ -82,7 +82,7 @@ def test_the_readmes_values_keep_either_layout(render):
     assert layout(render(kept, CLASSES)) == layout(render({"auth": kept["auth"]}, CLASSES, "0.3.0"))
 
 
-@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("version", ["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 def test_with_a_cluster_the_installed_layout_stays(tmp_path, version):
     with MockCluster(tmp_path) as cluster:
         cluster.install({"global": CLASSES}, parent_chart(tmp_path / "old", "cache", version=version))

@@ -1,4 +1,4 @@
-"""The part of `released_files.py` that writes the files of clusters.
+"""The part of `released_files.py` that writes the files of clusters, and the journals of interrupted jobs.
 
 It runs on the tools' simulator, as its tests do. So the addresses in the files, and in the hash that names a journal,
 stay valid without edits.
@@ -6,11 +6,12 @@ stay valid without edits.
 
 import contextlib
 import shutil
+from types import SimpleNamespace
 from unittest import mock
 
 from gossamer.ops.common import runtime
 from sim.tools.as_processes import simulated_processes
-from support.servers import wait_until
+from support.servers import ServerProcess, wait_until
 from support.systems.cluster_load import tag_of
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import add_empty_primary, do, fails
@@ -139,6 +140,29 @@ def write_discarded_writes(directory):
         former.wait_for_info(role="slave")
         do(successor, "SET later 1")
         store(cluster, directory)
+
+
+def write_interrupted_failover(directory):
+    """The first of three servers crashed. The second was promoted, but the third was not told to follow it."""
+    with simulated_processes() as world:
+        primary, successor, other = (ServerProcess("gossamer", arguments_for("failover")) for _ in range(3))
+        for replica in successor, other:
+            do(replica, f"REPLICAOF 127.0.0.1 {primary.port}")
+            replica.wait_for_info(master_link_status="up")
+        fill(primary)
+        do(other, "ACL SETUSER default -replicaof")
+        primary.crash()
+        fails(
+            "failover",
+            f"127.0.0.1:{successor.port},127.0.0.1:{other.port}",
+            "--force",
+            "--to",
+            successor,
+            "--yes",
+        )
+        shutil.copytree(world.directory / "state", directory / "state")
+        do(successor, "SET later 1")
+        store(SimpleNamespace(nodes=[successor, other]), directory)
 
 
 def write_clusters(directory):

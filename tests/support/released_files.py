@@ -23,7 +23,8 @@ from gossamer.replication.group.heartbeat import decode_heartbeat
 from gossamer.replication.group.identity import read_identity
 from gossamer.replication.quorum.messages import Words, decode_membership, decode_report, decode_status
 from gossamer.testing.server import Node
-from support.released_clusters import write_clusters
+from support.released_clusters import write_clusters, write_interrupted_failover
+from support.samples.records import order, order_fields
 from support.servers import ServerProcess, wait_until
 
 GROUP_PORTS = (3901, 3902, 3903)
@@ -151,6 +152,7 @@ def write_group(directory):
         traffic = b"".join(each for link in links for each in link.values())
     recorded["proof"] = proof_in(traffic)
     recorded["broadcast"] = record_broadcast()
+    recorded["subscriber"] = record_subscriber()
     write_messages(directory / "messages.jsonl", traffic)
     (directory / "links.gz").write_bytes(gzip.compress(encode(recorded), mtime=0))
 
@@ -169,6 +171,27 @@ def record_broadcast():
         assert [each.get_message(timeout=60)["data"] for each in subscribers] == [BROADCAST] * 2
         group.clock.shift(1)
         (link,) = [each for each in frames_of(links, b"FORWARD") if BROADCAST in each["replies"]]
+    return link
+
+
+def record_subscriber():
+    """The link of a follower's client that subscribes and tracks keys, until a handover has returned its session."""
+    group, links = group_at_recorded_ports(), []
+    network = group.runtime.network
+    network.join = partial(tap, links, network.join)
+    with group:
+        connection = group.replicas[0].client(protocol=3, single_connection_client=True).connection
+        for line in (
+            "CLIENT TRACKING ON BCAST PREFIX a NOLOOP",
+            "SUBSCRIBE b",
+            "PSUBSCRIBE c*",
+            "SSUBSCRIBE d",
+        ):
+            connection.send_command(*line.split())
+            connection.read_response(push_request=True)
+        run(group.primary, "FAILOVER")
+        group.clock.shift(1)
+        (link,) = [each for each in frames_of(links, b"FORWARD") if b"SSUBSCRIBE" in each["requests"]]
     return link
 
 
@@ -225,7 +248,7 @@ def write_encrypted_stores(directory):
             for number, key in enumerate(keys):
                 run(server, f"RPUSH backups {number}")
                 words = tool("backup", f"127.0.0.1:{server.port}", directory / store)
-                if key != keys[0] and gossamer.__version__ != "0.7.0":  # which accepted any key
+                if key != keys[0]:
                     words.append("--new-key")
                 subprocess.run([*words, "--key-file", directory / f"{key}.hex"], check=True)
 
@@ -239,6 +262,20 @@ def write_weighted_snapshot(directory):
             server.clock.shift(60)
             run(server, "GET hot")
         run(server, "SAVE")
+
+
+def write_compressed_values(directory):
+    """The snapshot and the AOF of a server that keeps its values and the nodes of its lists compressed in memory."""
+    directory.mkdir()
+    options = {"value_compression": "yes", "list_compress_depth": 1, "list_max_listpack_size": 4}
+    with gossamer.Server(dir=directory, appendonly="yes", **options) as server:
+        run(server, ["SET", "text", order(0)], ["RPUSH", "list", *map(order, range(12))])
+        server.client().hset("hash", mapping=order_fields(0))
+        server.clock.shift(5)
+        assert server.client().info()["compressed_keys"]
+        run(server, "BGREWRITEAOF")
+        server.clock.shift(1)
+        run(server, ["RPUSH", "list", order(12)], "SAVE")
 
 
 def write_interrupted_copy(directory):
@@ -345,6 +382,8 @@ def write_recording(directory):
 
 
 if __name__ == "__main__":
+    from support.released_backups import write_backups  # importing it skips a test without zstandard
+
     root = Path(sys.argv[1]).absolute()
     write_group(root / "group")
     write_expiring_members(root / "expiring-members")
@@ -361,6 +400,9 @@ if __name__ == "__main__":
     write_overwritten_values(root / "overwritten")
     write_encrypted_stores(root / "encrypted")
     write_weighted_snapshot(root / "weighted")
+    write_compressed_values(root / "compressed")
     write_clusters(root / "cluster")
+    write_interrupted_failover(root / "failover")
+    write_backups(root / "backups")
     for path in [*root.rglob("*.log"), *root.rglob("*.lock")]:
         path.unlink()

@@ -12,7 +12,7 @@ import pytest
 from support.servers import ServerProcess
 
 # The newest is first: `sample(1)` runs that one.
-RELEASED_COMMITS = {"0.7.0": "c0e897e2", "0.6.0": "e1b223db", "0.5.0": "d1be3f9a"}
+RELEASED_COMMITS = {"0.8.0": "3435fa48", "0.7.0": "c0e897e2", "0.6.0": "e1b223db", "0.5.0": "d1be3f9a"}
 
 
 def released_sources(directory, version):

@@ -17,4 +17,4 @@ secretGenerator:
 images:
   - name: gossamer # built by deploy/Containerfile; put the name of your registry here
     newName: gossamer
-    newTag: "0.8.0" # a fixed tag: with `latest` every restart may pull another version
+    newTag: "0.9.0" # a fixed tag: with `latest` every restart may pull another version

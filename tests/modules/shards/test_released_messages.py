@@ -20,9 +20,9 @@ from support.systems.shards import call, error_of
 
 RECORDED, *LATER = (
     decode(gzip.decompress((Path(__file__).parents[2] / f"data/released/shards/{version}.gz").read_bytes()))
-    for version in ("0.4.0", "0.5.0", "0.6.0", "0.7.0")
+    for version in ("0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0")
 )
-since_release_05 = pytest.mark.parametrize("released", LATER, ids=["0.5.0", "0.6.0", "0.7.0"])
+since_release_05 = pytest.mark.parametrize("released", LATER, ids=["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 
 
 def as_release_04(node, request):

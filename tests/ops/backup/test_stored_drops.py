@@ -51,4 +51,4 @@ def test_the_released_censuses_open_whole():
         for drop, stored in zip(drops, json.loads(path.read_text())["drops"], strict=True):
             assert stored.items() <= asdict(drop).items()
             causes.append(drop.cause)
-    assert set(causes) == {FLUSH}
+    assert set(causes) == {"", FLUSH, RESTART}

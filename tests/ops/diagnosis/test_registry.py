@@ -32,7 +32,7 @@ def test_each_kind_is_declared_once_in_a_module_of_rules():
 
 
 def test_every_kind_of_the_last_release_is_declared_or_retired():
-    released = (ROOT / "tests/data/released/finding-kinds-0.7.0.txt").read_text().split()
+    released = (ROOT / "tests/data/released/finding-kinds-0.8.0.txt").read_text().split()
     assert len(released) > 100 and set(released) - {*KINDS, *RETIRED_KINDS} == set()
 
 

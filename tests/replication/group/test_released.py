@@ -22,7 +22,14 @@ from gossamer.resp.parser import RequestParser
 from gossamer.server.group.frames import ALIVE, DATA, FORGET, REPEAT, RETURN, SHARE, SYNC, FrameReader
 from gossamer.testing.group import member_of
 from sim.quorum.clone_run import keep_member_id
-from support.released_files import DECODERS, LATER_MS, SCRIPT, group_at_recorded_ports, record_broadcast
+from support.released_files import (
+    DECODERS,
+    LATER_MS,
+    SCRIPT,
+    group_at_recorded_ports,
+    record_broadcast,
+    record_subscriber,
+)
 from support.servers import wait_until
 from support.systems.groups import GroupOfProcesses
 
@@ -32,7 +39,7 @@ MESSAGES = [
     for file in sorted([*RELEASED.glob("messages-*.jsonl"), *RELEASED.parent.glob("*/group/messages.jsonl")])
     for line in file.read_text().splitlines()
 ]
-GROUPS = {release: RELEASED.parent / release / "group" for release in ("0.5.0", "0.6.0", "0.7.0")}
+GROUPS = {release: RELEASED.parent / release / "group" for release in ("0.5.0", "0.6.0", "0.7.0", "0.8.0")}
 LINKS = {
     release: decode(gzip.decompress((path / "links.gz").read_bytes())) for release, path in GROUPS.items()
 }
@@ -219,6 +226,18 @@ def read_until_returned(receive):
     words = parser.next()
     replies = b"".join(frame.payload for frame in reader.frames if frame.kind == DATA)
     return replies, dict(zip(words[::2], words[1::2], strict=True))
+
+
+@pytest.mark.parametrize("release", list(GROUPS)[3:])
+def test_a_subscriber_is_handed_over_with_the_session_of_a_release(release):
+    (wanted_replies, wanted), (replies, session) = (
+        read_until_returned(iter([link["replies"]]).__next__)
+        for link in (LINKS[release]["subscriber"], record_subscriber())
+    )
+    assert replies == wanted_replies and wanted[b"channel-0"] == b"b"
+    for name in b"id", b"addr", b"laddr", b"confirmed", b"lib-ver", b"push-term":  # they differ between runs
+        wanted[name] = session[name]
+    assert wanted.items() <= session.items()
 
 
 class OlderMember(socketserver.BaseRequestHandler):

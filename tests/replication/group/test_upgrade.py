@@ -65,8 +65,12 @@ def test_a_group_upgrades_under_writes_and_then_refuses_clones_of_the_former_rel
             with first.client() as direct, last.client() as forwarded:
                 for subscriber in (direct, forwarded):
                     subscriber.call("SUBSCRIBE", "news")
-                group.hand_over(second)  # an older member would drop the subscriptions in silence
-                assert direct.read_to_end() == forwarded.read_to_end() == []
+                group.hand_over(second)
+                if version in ("0.5.0", "0.6.0", "0.7.0"):  # which would drop the subscriptions in silence
+                    assert direct.read_to_end() == forwarded.read_to_end() == []
+                else:
+                    second.value("PUBLISH", "news", "kept")
+                    assert direct.read().plain() == forwarded.read().plain() == [b"message", b"news", b"kept"]
             group.hand_over(first)
             upgrade(second)
             upgrade(last)
