@@ -389,7 +389,8 @@ install-commit: $(STAMPS)/venv
 versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
 	@$(BIN)/python tools/try_versions.py $(ARGS)
 
-lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every dependency, and use each once
+lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every dependency, and test each feature that uses it; needs micromamba
+	@tools/install-peers seaweedfs
 	@$(BIN)/python tools/try_lower_bounds.py
 
 test-interpreted: setup ## repeat the tests from the sources, as on a machine without a C compiler, Redis or Valkey

@@ -1,27 +1,34 @@
-"""Installs the oldest allowed version of every dependency, and uses each once: `make lower-bounds`.
+"""Installs the oldest allowed version of every dependency, and tests each feature that uses it: `make lower-bounds`.
 
 pip keeps an old version that is already installed, so a bound that is too low breaks only for users. Each bound must
 name a release that has a wheel. The environments are under build/lower-bounds, and run the sources interpreted.
+
+tests/support/library_uses.py names the tests. Each must pass without being skipped, and must not pass while its library
+is hidden: a feature that has a fallback may never reach the library.
 """
 
 import re
+import runpy
 import subprocess
 import sys
 import time
 import tomllib
+from pathlib import Path
+from typing import Any
 
 from requirements import requirements
 from try_versions import ROOT, find_python, run
 
 PLACE = ROOT / "build" / "lower-bounds"
-FOR_DEVELOPERS = ("test", "peers", "dist", "dev")
-SMOKE_TEST = "tests/test_dependencies.py"
+TABLE = runpy.run_path(str(ROOT / "tests/support/library_uses.py"))
+OLDEST_PYTHON = "3.11"
+ONLY_NEWER_PYTHON = re.compile(r"python_version >= '([0-9.]+)'")
 
 
-def lower_bounds(groups: list[str]) -> dict[str, str]:
-    """For each library, the highest of its lower bounds in these groups."""
+def lower_bounds(wanted: list[str]) -> dict[str, str]:
+    """For each library, the highest of its lower bounds in these requirements."""
     bounds: dict[str, str] = {}
-    for requirement in requirements(groups):
+    for requirement in wanted:
         found = re.match(r"([\w.-]+)>=([0-9.]+)", requirement)
         if found is None:
             sys.exit(f"pyproject.toml: {requirement} has no lower bound")
@@ -30,27 +37,75 @@ def lower_bounds(groups: list[str]) -> dict[str, str]:
     return bounds
 
 
-def try_environment(name: str, bounds: dict[str, str], *arguments: str) -> None:
+def oldest_bounds(extras: list[str]) -> dict[str, str]:
+    return lower_bounds(
+        [each for each in requirements(["runtime", *extras]) if not ONLY_NEWER_PYTHON.search(each)]
+    )
+
+
+def run_tests(python: Path, uses: list[Any]) -> tuple[bool, str]:
+    """Whether all tests of these uses ran and passed, and pytest's output."""
+    tests = dict.fromkeys(use.test for use in uses)
+    try:
+        output = run(python, "-m", "pytest", "-q", "--tb=short", "-rfEs", "-p", "no:cacheprovider", *tests)
+    except subprocess.CalledProcessError as failure:
+        return False, failure.output
+    return "SKIPPED" not in output, output
+
+
+def check_libraries_are_reached(python: Path, uses: list[Any]) -> None:
+    (packages,) = python.parents[1].glob("lib/*/site-packages")
+    hiding = packages / "hidden_library.pth"  # it also applies to the servers that a test starts
+    for use in uses:
+        hiding.write_text(f"import sys; sys.modules[{use.module()!r}] = None\n", "utf-8")
+        try:
+            has_passed, _ = run_tests(python, [use])
+        finally:
+            hiding.unlink()
+        if has_passed:
+            sys.exit(f"{use.test} passes without {use.library}, so it does not test that library's bound.")
+
+
+def try_environment(name: str, version: str, bounds: dict[str, str], uses: list[Any], *unpinned: str) -> Path:
+    """Returns the environment's Python."""
     python, began = PLACE / name / "bin" / "python", time.monotonic()
-    pins = [f"{library}=={version}" for library, version in bounds.items()]
-    run(find_python("3.11"), "-m", "venv", "--without-pip", PLACE / name)
-    pip = [sys.executable, "-m", "pip", "--python", python]
-    run(*pip, "install", "--quiet", "--no-compile", "--only-binary", ":all:", *pins, "pytest", "hypothesis")
-    output = run(python, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", *arguments)
+    pins = [f"{library}=={bound}" for library, bound in bounds.items()]
+    run(find_python(version), "-m", "venv", "--clear", "--without-pip", PLACE / name)
+    install = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile"]
+    run(*install, "--only-binary", ":all:", *pins, *unpinned, "pytest", "hypothesis")
+    has_passed, output = run_tests(python, uses)
     print(f"{' '.join(pins)}\n{output}{name}: {time.monotonic() - began:.0f} s in all", flush=True)
+    if not has_passed:
+        sys.exit("A lower bound in pyproject.toml is wrong, or a test was skipped.")
+    return python
+
+
+def uses_of(bounds: dict[str, str], extra: str = "") -> list[Any]:
+    return [
+        use for use in TABLE["USES"] if use.library in bounds and (not extra or extra in use.extras.split())
+    ]
 
 
 def main() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    extras = [name for name in project["optional-dependencies"] if name not in FOR_DEVELOPERS]
-    together = lower_bounds(["runtime", *extras])
+    extras = [name for name in project["optional-dependencies"] if name not in TABLE["FOR_DEVELOPERS"]]
+    together = oldest_bounds(extras)
     try:
-        try_environment("all", together, SMOKE_TEST, "tests/ops/screens/test_stat_screen.py")
-        for extra in extras:  # alone, an extra may allow an older version of a library that it shares
-            if not (alone := lower_bounds(["runtime", extra])).items() <= together.items():
-                try_environment(extra, alone, SMOKE_TEST, "-k", f"extra_{extra}")
+        python = try_environment("all", OLDEST_PYTHON, together, uses_of(together))
+        for extra in extras:
+            # Alone, an extra may allow an older version of a library that it shares.
+            if not (alone := oldest_bounds([extra])).items() <= together.items():
+                try_environment(extra, OLDEST_PYTHON, alone, uses_of(alone, extra))
+            for requirement in requirements([extra]):
+                if newer := ONLY_NEWER_PYTHON.search(requirement):  # the others' bounds have no wheels there
+                    bounds = lower_bounds([requirement])
+                    name, others = f"{extra}-{newer[1]}", requirements(["runtime", extra])
+                    newer_python = try_environment(name, newer[1], bounds, uses_of(bounds, extra), *others)
+                    check_libraries_are_reached(newer_python, uses_of(bounds, extra))
+        check_libraries_are_reached(python, uses_of(together))
     except subprocess.CalledProcessError as failure:
-        sys.exit(f"{failure.output}\nA lower bound in pyproject.toml is wrong.")
+        sys.exit(f"{failure.output}\nA lower bound in pyproject.toml cannot be installed.")
+    print("Every test needs its library, and passes with the oldest allowed version.")
 
 
 if __name__ == "__main__":
