@@ -149,6 +149,7 @@ def test_compressed_values_are_read_saved_and_loaded(server, call):
     elements = list(values.values())[:50]
 
     def is_trained():
+        assert call("GET order:0") == order(0)
         info = server.info("memory")
         return (
             int(info["compression_dictionaries"]) > 0

@@ -48,6 +48,7 @@ USES = [
     Use("google-re2", "json search", "base/regex", own("a_document_is_changed_and_filtered")),
     Use("numpy", "vectorsets search", "modules/vectorsets/", own("a_vector_set_is_searched_and_loaded")),
     Use("numpy", "search", "modules/search/vectors/ modules/matrices", own("a_search_finds[vector]")),
+    Use("numpy", "search", "modules/search/indexing/shape_index", own("a_search_finds[shape]")),
     Use("shapely", "search", "modules/search/indexing/shape_index", own("a_search_finds[shape]")),
     Use("PyStemmer", "search", "modules/search/text/stemming", own("a_search_finds[stem]")),
     Use("snowballstemmer", "search", "modules/search/text/stemming", own("a_search_finds[stem]")),
