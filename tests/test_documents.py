@@ -125,7 +125,7 @@ RELEASE = re.compile(
     r"(?<![\w.])0\.\d+\.0(?!\.?\d)|\b(?:Gossamer|[Rr]eleases?|[Vv]ersions?)\s+0\.\d+(?!\.?\d)"
 )
 HISTORY = {"CHANGELOG.md", "docs/upgrade-notes.md", "docs/stability.md"}
-MEASURED_WITH = re.compile(r"^\d{4}-\d\d-\d\d; Gossamer \S+ \(", re.MULTILINE)
+MEASURED_WITH = re.compile(r"^\d{4}-\d\d-\d\d; Gossamer [\d.]+(?:;| \()", re.MULTILINE)
 TABLE_MEASURED_WITH = re.compile(r"^Every figure in this table is for Gossamer \S+", re.MULTILINE)
 MESSAGES_STILL_READ = re.compile(r"^#+ Messages of earlier releases\n.*?(?=^#|\Z)", re.MULTILINE | re.DOTALL)
 
