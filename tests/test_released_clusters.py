@@ -4,11 +4,14 @@ import json
 import shutil
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from gossamer.cluster.nodes_file import read_file
+from gossamer.ops.admin.failover.journal import FailoverJournal
 from gossamer.ops.cluster.moved_keys import baseline_from_journal
+from gossamer.ops.common.targets import parse_target
 from support.released_clusters import KEYS, job, stored_cluster
 from support.servers import ServerProcess, wait_until
 from support.tools.data_path import AT_ONCE, at, do, succeeds
@@ -122,7 +125,6 @@ def test_rolling_restarts_only_the_remaining_node(start, resume):
 
 @pytest.mark.parametrize("released", ["0.8.0"], indirect=True)
 def test_a_forced_failover_resumes_after_its_servers_have_restarted(released, simulated):
-    """After the restarts, only the journal shows that the successor's history continues that of the other replica."""
     recorded = released.parent / "failover"
     shutil.copytree(recorded / "state", simulated.directory / "state", dirs_exist_ok=True)
     dead = ServerProcess("gossamer", start=False)
@@ -131,7 +133,19 @@ def test_a_forced_failover_resumes_after_its_servers_have_restarted(released, si
     for number, server in enumerate((successor, other)):
         shutil.copytree(recorded / f"node-{number}", server.directory, dirs_exist_ok=True)
         server.start()
-    succeeds("failover", f"{at(successor)},{at(other)}", "--force", "--to", successor, "--yes")
+    output = succeeds("failover", f"{at(successor)},{at(other)}", "--force", "--to", successor, "--yes")
+    assert at(dead) in output  # only the journal knows it
     other.wait_for_info(master_port=str(successor.port), master_link_status="up")
     assert {key: do(other, ["GET", key]) for key in do(other, "KEYS *")} == VALUES | {b"later": b"1"}
     assert not any((simulated.directory / "state").rglob("*.json"))
+
+
+@pytest.mark.parametrize("released", ["0.8.0"], indirect=True)
+def test_the_journal_of_a_failover_is_read_whole(released):
+    (path,) = released.parent.glob("failover/state/*/*.json")
+    recorded = json.loads(path.read_bytes())
+    session = SimpleNamespace(options=SimpleNamespace(journal=str(path.parent)))
+    read = FailoverJournal(session, parse_target(recorded["servers"][1])).read()
+    assert list(map(str, [read.primary, read.successor, *read.followers])) == recorded["servers"]
+    assert (read.history, read.run_ids) == (recorded["history"], recorded["run_ids"])
+    assert list(read.promotion) == recorded["promotion"] and all(read.promotion)
