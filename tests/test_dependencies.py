@@ -311,7 +311,9 @@ def test_the_shell_edits_a_line(server, tmp_path):
 
     person = at_terminal(SimpleNamespace(address=SimpleNamespace(port=server.port)), tmp_path / "history")
     person.wait_for(f"{at(server)}> ")
-    person.type("cho edited\x01e\r")  # Ctrl-A goes to the start of the line
+    person.type("echo ")
+    person.wait_for("message")  # the hint, which the fallback to readline does not show
+    person.type("dited" + "\x02" * 5 + "e\r")  # Ctrl-B goes back one character
     person.wait_for('"edited"')
     person.wait_for(f":{server.port}>")
     person.type("\x04")
