@@ -4,21 +4,24 @@ import json
 import shutil
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from gossamer.cluster.nodes_file import read_file
+from gossamer.ops.admin.failover.journal import FailoverJournal
 from gossamer.ops.cluster.moved_keys import baseline_from_journal
+from gossamer.ops.common.targets import parse_target
 from support.released_clusters import KEYS, job, stored_cluster
-from support.servers import wait_until
-from support.tools.data_path import do, succeeds
+from support.servers import ServerProcess, wait_until
+from support.tools.data_path import AT_ONCE, at, do, succeeds
 
 pytestmark = pytest.mark.usefixtures("simulated")
 
 VALUES = {key.encode(): key.encode() for key in KEYS}
 
 
-@pytest.fixture(params=["0.7.0"])
+@pytest.fixture(params=["0.7.0", "0.8.0"])
 def released(request):
     return Path(__file__).parent / "data/released" / request.param / "cluster"
 
@@ -118,3 +121,31 @@ def test_rolling_restarts_only_the_remaining_node(start, resume):
     remaining, done = resume("rolling", cluster)
     assert remaining.info()["run_id"] not in before and done.info()["run_id"] in before
     assert values_on(remaining) == values_on(done) == VALUES
+
+
+@pytest.mark.parametrize("released", ["0.8.0"], indirect=True)
+def test_a_forced_failover_resumes_after_its_servers_have_restarted(released, simulated):
+    recorded = released.parent / "failover"
+    shutil.copytree(recorded / "state", simulated.directory / "state", dirs_exist_ok=True)
+    dead = ServerProcess("gossamer", start=False)
+    successor = ServerProcess("gossamer", AT_ONCE, start=False)
+    other = ServerProcess("gossamer", ["--replicaof", "127.0.0.1", str(dead.port)], start=False)
+    for number, server in enumerate((successor, other)):
+        shutil.copytree(recorded / f"node-{number}", server.directory, dirs_exist_ok=True)
+        server.start()
+    output = succeeds("failover", f"{at(successor)},{at(other)}", "--force", "--to", successor, "--yes")
+    assert at(dead) in output  # only the journal knows it
+    other.wait_for_info(master_port=str(successor.port), master_link_status="up")
+    assert {key: do(other, ["GET", key]) for key in do(other, "KEYS *")} == VALUES | {b"later": b"1"}
+    assert not any((simulated.directory / "state").rglob("*.json"))
+
+
+@pytest.mark.parametrize("released", ["0.8.0"], indirect=True)
+def test_the_journal_of_a_failover_is_read_whole(released):
+    (path,) = released.parent.glob("failover/state/*/*.json")
+    recorded = json.loads(path.read_bytes())
+    session = SimpleNamespace(options=SimpleNamespace(journal=str(path.parent)))
+    read = FailoverJournal(session, parse_target(recorded["servers"][1])).read()
+    assert list(map(str, [read.primary, read.successor, *read.followers])) == recorded["servers"]
+    assert (read.history, read.run_ids) == (recorded["history"], recorded["run_ids"])
+    assert list(read.promotion) == recorded["promotion"] and all(read.promotion)
