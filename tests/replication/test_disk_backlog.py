@@ -12,7 +12,7 @@ import pytest
 
 from gossamer.cli.main import main
 from replication.peers import start
-from support.servers import wait_until
+from support.servers import free_port, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.wire import connect, encode
 
@@ -64,7 +64,7 @@ def target_of(link):
         return ""
 
 
-def silent_replica(stack, primary):
+def silent_replica(stack, primary, port=None):
     """A connection that has asked for the stream from its present end."""
     with connect("127.0.0.1", primary.port, 60) as first:
         first.sendall(encode(["PSYNC", "?", "-1"]))
@@ -73,6 +73,9 @@ def silent_replica(stack, primary):
     info = primary.info("replication")
     link = stack.enter_context(connect("127.0.0.1", primary.port, 60))
     link.settimeout(60)
+    if port:
+        link.sendall(encode(["REPLCONF", "listening-port", port, "capa", "stops-at-errors"]))
+        assert link.recv(5) == b"+OK\r\n"
     link.sendall(encode(["PSYNC", info["master_replid"], int(info["master_repl_offset"]) + 1]))
     assert link.recv(11) == b"+CONTINUE\r\n"
     return link
@@ -256,7 +259,8 @@ def test_a_client_that_wants_only_a_snapshot_holds_no_writes(stack):
 
 def test_min_replicas_to_write_does_not_count_a_replica_that_is_far_behind(stack):
     primary = quiet_primary(stack, *PERSISTENT)
-    link = silent_replica(stack, primary)
+    port = free_port()
+    link = silent_replica(stack, primary, port)
     primary.value("CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 3600)
     with primary.client() as client:
         for accepted in range(300):
@@ -267,6 +271,7 @@ def test_min_replicas_to_write_does_not_count_a_replica_that_is_far_behind(stack
     assert 256 <= accepted < 290  # the sockets hold some of it
     info = primary.info("replication")
     assert (info["connected_slaves"], info["min_slaves_good_slaves"]) == ("1", "0")
+    assert b"far behind" in primary.call("FAILOVER", "TO", "127.0.0.1", port).raw
     received = 0
     while received < 64 * MB:
         received += len(link.recv(MB))

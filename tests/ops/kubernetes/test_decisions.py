@@ -59,6 +59,7 @@ def test_only_the_most_advanced_replica_replaces_a_primary_that_lost_its_data(pr
 def test_a_restarted_replica_waits_for_a_primary_that_may_have_more():
     assert not may_replace_primary(FULL, None, {"o": STALE}, False)
     assert may_replace_primary(FULL, None, {"o": STALE}, True)
+    assert not may_replace_primary(EMPTY, None, {"o": EMPTY}, True)
     for primary in (LOADING, RESTARTING):
         assert not may_replace_primary(FULL, primary, {"o": STALE}, True)
 
