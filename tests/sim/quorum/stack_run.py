@@ -22,6 +22,8 @@ FAULTS: Final = {
     "power failure": 5,
     "kill": 3,
     "power failure of all": 2,
+    "stop of all in turn": 3,
+    "stop behind a partition": 3,
     "lost disk": 2,
     "damaged file": 4,
     "copied directory": 1,
@@ -318,6 +320,22 @@ class StackRun:
             self.stop_soon(node, [node], fault != "kill")
         elif fault == "power failure of all":
             self.stop_soon(node, simulator.members, True)
+        elif fault == "stop of all in turn":
+            for member in simulator.members:
+                simulator.after(simulator.up_to(600), self.stop, member)
+                simulator.after(600 + self.duration(), member.start)
+        elif (
+            fault == "stop behind a partition"
+        ):  # a leader then returns with writes that were never committed
+            pairs = between([node], others)
+            simulator.cut(pairs)
+            simulator.write(node)
+            simulator.after(20, self.stop, node)
+            successor = rng.choice(others)
+            simulator.promote(successor, others)
+            node.primary = successor
+            simulator.after(1500, simulator.heal, pairs)
+            simulator.after(20 + simulator.up_to(2000), node.start)
         elif fault == "lost disk":
             node = rng.choice(self.fragile)
             node.lose_disk()
@@ -369,6 +387,10 @@ class StackRun:
         elif fault == "repointing":
             node.follow(rng.choice([None, *others]))
         simulator.counts[f"fault: {fault}"] += 1
+
+    def stop(self, node: Node) -> None:
+        if not self.is_over:
+            node.stop(self.random.random() < 0.5)
 
     def stop_soon(self, node: Node, victims: list[Node], is_power_failure: bool) -> None:
         """In front of one of the node's next disk operations."""

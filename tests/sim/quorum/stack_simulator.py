@@ -524,6 +524,7 @@ class Server(ReplicationEnvironment):
             if is_same_log and before.exceeds(machine.durable):
                 simulator.counts["logs cut"] += 1
                 self.check_shorter_log(before)
+                simulator.on_event("cut", self.node)
             elif machine.durable.exceeds(before):
                 self.node.was_told_to_cut = False
             self.node.acknowledged = (machine.vote.member_id, machine.durable)
