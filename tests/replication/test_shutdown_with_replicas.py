@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -141,3 +143,25 @@ def test_a_postponed_blocking_command_still_blocks_after_an_aborted_shutdown(
             assert other.call(request_words[0], "ABORT").raw == b"+OK\r\n"
         assert other.call("RPUSH", "q", "x").plain() == 1
         assert waiting.read().plain() == [b"q", b"x"]
+
+
+def test_a_replica_does_not_wait_for_its_own_replica_to_catch_up_with_later_writes() -> None:
+    arguments = ["--repl-diskless-sync-delay", "0", "--shutdown-timeout", "600"]
+    with contextlib.ExitStack() as stack:
+        first, middle, last = [stack.enter_context(ServerProcess("gossamer", arguments)) for _ in range(3)]
+        for upstream, server in ((first, middle), (middle, last)):
+            server.call("REPLICAOF", "127.0.0.1", upstream.port)
+            server.wait_for_info(master_link_status="up")
+        first.call("SET", "before", "the shutdown")
+        wait_until(lambda: middle.value("GET", "before"))
+        last.suspend()
+        first.call("SET", "before", "the shutdown, too")
+        wait_until(lambda: middle.value("GET", "before") == b"the shutdown, too")
+        stack.enter_context(ask(middle))
+        last.resume()
+        with first.client() as writer:
+            deadline_s = time.monotonic() + 60
+            while not has_ended(middle):
+                writer.pipeline([("INCR", "count")] * 10)
+                assert time.monotonic() < deadline_s
+        assert last.value("GET", "before") == b"the shutdown, too"

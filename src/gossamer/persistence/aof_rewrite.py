@@ -64,6 +64,7 @@ FIRST_RETRY_DELAY_S: Final = 5  # short, because there is no AOF until the first
 FIRST_DELAY_MINUTES: Final = 1
 LONGEST_DELAY_MINUTES: Final = 60
 COPY_BYTES: Final = 1 << 20
+KEPT_GROWTH_DIVISOR: Final = 4  # a quarter more: minutes of writes where a full sync would take minutes
 
 
 @final
@@ -124,8 +125,11 @@ class Rewrites:
         self.child_status: i64 = 0
         self.catching_up: bool = False  # a rewrite has started and is waiting for a sync
         self.scheduled: bool = False
-        # A quorum member may have to cut its log (replication/quorum/truncation.py), which a rewrite would prevent.
-        self.keeps_files: bool = False
+        # Set by a quorum member: whether it or another member may still need the writes in these files.
+        self.are_files_needed: Callable[[], bool] | None = None
+        self.kept_until_bytes: i64 = (
+            0  # the size up to which a due rewrite waits for that; 0 before one is due
+        )
         self.postponements: i64 = 0  # since a rewrite last ended
         self.base_is_rdb: bool = True
         self.since_s: i64 = -1
@@ -606,6 +610,7 @@ class Rewrites:
             self.state = ON
             self.listed_bytes = base_bytes
             self.size_after_rewrite = self.current_bytes()
+            self.kept_until_bytes = 0
         self.remove_history()
 
     def cron(self) -> None:
@@ -631,17 +636,26 @@ class Rewrites:
         if self.scheduled or self.state == FIRST_REWRITE:
             return True
         percentage = self.config.settings.auto_aof_rewrite_percentage
-        if self.state != ON or percentage == 0 or self.keeps_files:
+        if self.state != ON or percentage == 0:
             return False
         size = self.current_bytes()
         if size <= self.config.settings.auto_aof_rewrite_min_size:
             return False
         base = self.size_after_rewrite if self.size_after_rewrite > 0 else 1
         growth: i64 = size * 100 // base - 100
-        if growth < percentage:
+        if growth < percentage or self.keeps_files(size):
             return False
         self.log.notice(f"Starting automatic rewriting of AOF on {growth}% growth")
         return True
+
+    def keeps_files(self, size: i64) -> bool:
+        """Whether a due rewrite waits, to spare a member a full sync. The limit is for one that never returns."""
+        are_files_needed = self.are_files_needed
+        if are_files_needed is None or not are_files_needed():
+            return False
+        if self.kept_until_bytes == 0:
+            self.kept_until_bytes = size + size // KEPT_GROWTH_DIVISOR
+        return size < self.kept_until_bytes
 
     # -- on and off ---------------------------------------------------------------------------------------
 

@@ -50,6 +50,7 @@ class Shutdown:
         self.is_scheduled: bool = False  # requested by a signal, not started yet
         self.waits: bool = False
         self.until_ms: i64 = 0
+        self.requested_offset: i64 = 0  # the end of the stream when the shutdown was requested
         self.save: bool | None = None  # None: save if save points are configured
         self.force: bool = False
         engine.backends.add_info_source(INFO_SERVER, self.add_info_fields)
@@ -59,6 +60,7 @@ class Shutdown:
         if not self.waits:
             self.save = save
             self.force = force
+            self.requested_offset = self.replicas.offset()
             self.log.warning("User requested shutdown...")
             timeout_ms: i64 = self.config.settings.shutdown_timeout * 1000
             now_ms: i64 = self.engine.loop_state.now_us // 1000
@@ -126,9 +128,12 @@ class Shutdown:
         return [r for r in self.replicas.attached() if r.acknowledges and not r.rdb_only]
 
     def lagging(self) -> list[Replica]:
-        """The replicas that have not acknowledged the whole stream yet."""
-        offset: i64 = self.replicas.offset()
-        return [replica for replica in self.counted() if replica.acknowledged != offset]
+        """The replicas that have not acknowledged the whole stream yet.
+
+        The stream of a replica does not pause, so under writes its own replicas would never have all of it.
+        """
+        offset: i64 = self.requested_offset if self.engine.is_replica else self.replicas.offset()
+        return [replica for replica in self.counted() if replica.acknowledged < offset]
 
     def log_lagging_replicas(self) -> None:
         """Log which replicas lack a part of the stream, and how much."""

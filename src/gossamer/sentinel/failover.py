@@ -71,14 +71,11 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> None:
 
 
 def may_retry_early(core: SentinelCore, primary: Instance) -> bool:
-    """Whether the last failover found no replica, but one that has the data lost by the primary is now eligible."""
+    """Whether the last failover found no replica, but there is one now, as after its first sync."""
     return (
         primary.found_no_replica
         and primary.leader_epoch == primary.failover_epoch
-        and any(
-            data_sets.refuses_primary(core, each) and is_eligible(core, primary, each)
-            for each in primary.replicas.values()
-        )
+        and select_replica(core, primary) is not None
     )
 
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from sim.tools.kit import KitWorld
-from sim.tools.systems import Replicated, Sentinels
+from sim.tools.systems import SERVICE, Replicated, Sentinels
 
 pytestmark = pytest.mark.slow
 
@@ -98,9 +98,11 @@ def test_the_journal_is_kept_if_the_successor_cannot_tell_its_role():
         assert planned(world, f"failover {primary}").startswith("An earlier failover was interrupted")
 
 
-def with_an_empty_replica(world):
+def with_an_empty_replica(world, failover_timeout_ms=10_000):
     """Sentinels whose primary has failed while its only replica was empty, and waited for a snapshot."""
     system = Sentinels(world)
+    for sentinel in system.sentinels:
+        sentinel.value("SENTINEL", "SET", SERVICE, "failover-timeout", failover_timeout_ms)
     primary, replica = system.servers
     replica.kill()
     primary.value("SET", "key", "value")
@@ -127,6 +129,16 @@ def test_sentinels_wait_for_the_primary_rather_than_promote_an_empty_replica():
         system.settle()
         assert [each.value("GET", "key") for each in (primary, replica)] == [b"value"] * 2
         assert replica.info()["slave_priority"] == "100"
+
+
+def test_a_failover_that_found_no_replica_does_not_delay_the_next():
+    with KitWorld() as world:
+        system, primary, replica = with_an_empty_replica(world, failover_timeout_ms=3_600_000)
+        primary.start()
+        system.settle()
+        primary.kill()
+        world.sleep(10 * world.failure_s)
+        assert (replica.info()["role"], replica.value("GET", "key")) == ("master", b"value")
 
 
 def test_an_empty_replica_is_promoted_if_it_is_named_and_keeps_its_priority():

@@ -135,6 +135,33 @@ def test_writes_that_a_rewrite_has_dropped_take_one_full_sync():
     assert shard.counts["full syncs"] == 1
 
 
+def test_a_due_rewrite_waits_for_the_members_that_start_later():
+    shard = formed()
+    a, b, c = shard.members
+    a.call("SET", "padding", bytes(20_000))
+    shard.wait(500)
+    stop_with_a_member_behind(shard)
+    a.settings["auto-aof-rewrite-min-size"] = 1
+    for node in shard.members:
+        node.start()
+        shard.wait(7000)
+    assert_equal_data(shard, a)
+    assert shard.counts["full syncs"] == 0
+    assert a.server.persistence.rewrites.rewrites > 0
+
+
+def test_an_absent_member_does_not_let_the_log_grow_without_end():
+    shard = formed(auto_aof_rewrite_min_size=20_000)
+    a, _, c = shard.members
+    c.stop()
+    rewrites, largest = a.server.persistence.rewrites, 0
+    for _ in range(100):
+        a.call("SET", "key", bytes(500))
+        shard.wait(200)
+        largest = max(largest, rewrites.current_bytes())
+    assert 25_000 <= largest < 30_000
+
+
 def test_writes_are_read_across_the_files_of_an_interrupted_rewrite():
     shard = formed()
     a = shard.members[0]

@@ -26,6 +26,10 @@ class GroupHooks:
         """Why this server needs an operator before it can be a member; empty if it does not."""
         return b""
 
+    def misses_member(self) -> bool:
+        """Whether a listed server is down or still starting."""
+        return False
+
     def has_foreign_log(self) -> bool:
         """Whether `group-members` has none of the addresses in the log."""
         return False

@@ -107,6 +107,7 @@ class QuorumService(QuorumHooks):
         self.state: StateFile = StateFile(persistence)
         self.repair: Repair = Repair(persistence, self.state)
         persistence.check_log = self.repair.check_piece
+        persistence.rewrites.are_files_needed = self.is_log_needed
         self.machine: Quorum = Quorum(ServerQuorumBackend(self))
         self.catching_up: CatchingUp = CatchingUp(self.machine)
         self.supply: LogSupply = LogSupply(persistence, role.replicas.stream, self.catching_up)
@@ -203,7 +204,6 @@ class QuorumService(QuorumHooks):
     def forget_loaded_log(self) -> None:
         self.supply.begin(LogIndex())
         self.truncation.index = None
-        self.persistence.rewrites.keeps_files = False
 
     def membership_in(self, fields: dict[bytes, bytes]) -> Membership | None:
         text = fields.get(MEMBERSHIP_FIELD, b"")
@@ -269,7 +269,6 @@ class QuorumService(QuorumHooks):
         self.link.set_server_flags()
         self.machine.address = own_address(self.link, b"")
         self.persistence.snapshots.is_recovering = True  # until a tick finds otherwise
-        self.persistence.rewrites.keeps_files = self.truncation.is_possible()  # likewise
         self.machine.enable(self.own_vote(), membership, state)
         self.persistence.rewrites.add_checksums()
         self.start_timer()
@@ -562,15 +561,23 @@ class QuorumService(QuorumHooks):
             return 0
         return upstream.position.offset if self.catching_up.is_behind(machine.acknowledged()) else i64(0)
 
-    def hold_save_points(self) -> None:
-        """A periodic save would take the processor and the disk from a member that the group is waiting for.
+    def is_log_needed(self) -> bool:
+        """Whether a member may have to resume from this log, or this node to cut it. A rewrite would prevent both."""
+        machine = self.machine
+        membership = machine.membership
+        if membership is None:
+            return False
+        if any([each.read_log is not None for each in self.replicas.attached()]):
+            return True
+        if machine.state == FOLLOWER:
+            return self.link.state != CONNECTED or self.group.misses_member()
+        linked = [each for each in machine.attached_members() if each.is_linked]
+        return len(linked) + 1 < len(membership.members)
 
-        An automatic rewrite waits only until the member has found its primary, for a few seconds at most.
-        """
+    def hold_save_points(self) -> None:
+        """A periodic save would take the processor and the disk from a member that the group is waiting for."""
         machine = self.machine
         is_starting: bool = machine.ticks < STARTING_TICKS and not machine.is_serving
-        if not is_starting or self.link.state == CONNECTED:
-            self.persistence.rewrites.keeps_files = False
         is_syncing: bool = self.link.state == TRANSFER or self.link.state == LOADING
         self.persistence.snapshots.is_recovering = self.is_on() and (
             is_starting or is_syncing or self.catch_up_target() > 0

@@ -24,7 +24,7 @@ from gossamer.replication.failover import IN_PROGRESS
 from gossamer.replication.group.clones import cloned_position, has_better_clone
 from gossamer.replication.group.confirmation import UNCONFIRMED, process_of
 from gossamer.replication.group.elector import Elector, ElectorBackend
-from gossamer.replication.group.heartbeat import (
+from gossamer.replication.group.heartbeat import (, STARTING
     COPIED_DATA,
     LEADING,
     NO_DATA,
@@ -400,6 +400,10 @@ class GroupNode(GroupHooks):
 
     def may_succeed(self, member_id: bytes) -> bool:
         return self.handover.may_succeed(member_id)
+
+    def misses_member(self) -> bool:
+        started = [each for each in self.elector.peers() if each.heartbeat.state != STARTING]
+        return len(started) + 1 < len(self.elector.listed)
 
     def on_followed(self) -> None:
         self.elector.on_followed()
