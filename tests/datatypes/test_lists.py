@@ -196,9 +196,9 @@ def test_a_list_holds_what_a_python_list_would(compat: Compat, fill: int) -> Non
 @pytest.mark.parametrize("depth", [1, 3])
 def test_a_compressed_list_has_the_same_nodes_and_all_inner_ones_compressed(compat, fill, depth) -> None:
     limits = limits_of(compat, fill)
-    limits.compressor = compressor = Compressor(builtin_codec(), None)
+    limits.compressor = compressor = Compressor(builtin_codec())
     compressor.depth = depth
-    compressor.cache.limit_bytes = 1 << 20
+    compressor.cache.limit_bytes = compressor.cache.parts_limit_bytes = 1 << 20
     walk, plain = (Walk(random.Random(f"{fill} {depth}"), each) for each in (limits, limits_of(compat, fill)))
     most_saved = 0
     for turn in range(200):

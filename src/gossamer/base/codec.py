@@ -9,13 +9,6 @@ from mypy_extensions import i64
 class Codec:
     """One way to compress, such as zstd with one dictionary. Whoever keeps a frame also keeps its codec."""
 
-    def __init__(self) -> None:
-        # What a pass over the data has learned about the codec (keyspace/compression/passes.py).
-        self.served_bytes: i64 = 0  # the uncompressed size of the values that still have it
-        self.tried_bytes: i64 = 0  # the size of its frames that were compressed again with the current codec
-        self.gained_bytes: i64 = 0  # by how much those shrank
-        self.is_retired: bool = False  # it serves too few values to be worth its memory
-
     def compress(self, data: bytes) -> bytes | None:
         """The frame, or None if the codec finds nothing to save."""
         raise NotImplementedError

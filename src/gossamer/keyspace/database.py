@@ -22,6 +22,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import is_interpreted, lent, load, prefetch_span, splice_item
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
+from gossamer.base.rng import Random64
 from gossamer.datatypes import listpack
 from gossamer.datatypes.arena import VALUE_MAX_BYTES, charged_bytes
 from gossamer.datatypes.arrays import Array
@@ -72,9 +73,8 @@ from gossamer.keyspace.access import lfu_touched
 from gossamer.keyspace.average_ttl import ExpireSample
 from gossamer.keyspace.capture import Capture, KeyReceiver
 from gossamer.keyspace.change_guard import AWAITED_BYTES, FrozenValue
-from gossamer.keyspace.compression.compressor import MAX_BYTES
+from gossamer.keyspace.compression.compressor import LARGE_STRING_BYTES, MAX_BYTES
 from gossamer.keyspace.compression.entries import CompressedEntries, is_compressed, own_kind, own_length
-from gossamer.keyspace.compression.waiting import CREATED, PATCHED, REPLACED
 from gossamer.keyspace.entries import (
     TIMED_SET_MARK,
     decode_packed,
@@ -371,7 +371,7 @@ class Database:
             self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
             if self.is_found_compressed():
-                return self.found_expanded_string()[start : max(start, stop)]
+                return self.found_string_for_part()[start : max(start, stop)]
             return self.found_buffer(key).cut(start, stop)
         return self.table.found_part(start, stop)
 
@@ -382,7 +382,7 @@ class Database:
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
             if self.is_found_compressed():
-                return load(self.found_expanded_string(), at, width)
+                return load(self.found_string_for_part(), at, width)
             return load(self.found_buffer(key).data, at, width)
         return table.found_number(at, width)
 
@@ -405,7 +405,7 @@ class Database:
             self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_expanded_string() if self.is_found_compressed() else self.found_buffer(key).data
+            return self.found_string_for_part() if self.is_found_compressed() else self.found_buffer(key).data
         if table.at_meta & META_OBJECT and not self.state.has_child:
             return table.overflow.strings[table.found_reference()]
         return table.found_payload()
@@ -503,7 +503,7 @@ class Database:
         self.keep_access()
         self.discard_found_value()
         if len(value) >= self.state.compressed_min_bytes:
-            kind, value = self.compressed_now(key, kind, value, expire_ms, REPLACED)
+            kind, value = self.compressed_now(key, kind, value, expire_ms, False)
         table.replace_found(kind, value, expire_ms)
 
     def make_found_raw(self, key: bytes) -> None:
@@ -617,7 +617,7 @@ class Database:
             ):
                 self.timed_hashes.schedule(key, value)
             elif self.state.compressor is not None and isinstance(value, List):
-                self.record_list_write(key, value, REPLACED)
+                self.record_list_write(key, value, False)
             if self.is_due_for_packing(value) or (
                 value.accounted <= SHRUNK_BYTES and value.return_to_compact()
             ):
@@ -704,7 +704,13 @@ class Database:
         else:
             payload = self.found_payload()
             compat = state.limits.compat
-            if compat.embeds_key_in_value and (kind == KIND_STRING or kind == KIND_STRING_EMBSTR):
+            # A large string is raw in any case, and with that kind it would count as changed in place.
+            is_short: bool = len(payload) < LARGE_STRING_BYTES
+            if (
+                compat.embeds_key_in_value
+                and is_short
+                and (kind == KIND_STRING or kind == KIND_STRING_EMBSTR)
+            ):
                 if string_encoding(payload, kind, embstr_max_bytes(compat, key, expire_ms != 0)) == b"raw":
                     kind = KIND_STRING_RAW  # a shorter key does not make it embstr again
         is_protected: bool = self.protected.contains(key)
@@ -1043,12 +1049,12 @@ class Database:
         """Insert a string or a packed value, for a key that a look-up has just missed."""
         self.mark_used()
         if len(payload) >= self.state.compressed_min_bytes:
-            kind, payload = self.compressed_now(key, kind, payload, expire_ms, CREATED)
+            kind, payload = self.compressed_now(key, kind, payload, expire_ms, True)
         self.table.insert(key, kind, payload, expire_ms)
 
     def replace_found_payload(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
         if len(payload) >= self.state.compressed_min_bytes:
-            kind, payload = self.compressed_now(key, kind, payload, expire_ms, REPLACED)
+            kind, payload = self.compressed_now(key, kind, payload, expire_ms, False)
         self.table.replace_found(kind, payload, expire_ms)
 
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
@@ -1136,7 +1142,7 @@ class Database:
             self.state.lazyfree.make_room(value.accounted)
         if isinstance(value, List):
             self.account_saving(value, value.saved_bytes())
-            self.record_list_write(key, value, CREATED)
+            self.record_list_write(key, value, True)
         if isinstance(value, Stream):
             self.held_streams += 1
             self.stream_objects.add(value)
@@ -1192,7 +1198,7 @@ class Database:
         if not self.is_found_compressed():
             return self.table.found_payload()
         assert self.state.compressor is not None
-        return self.compressed.read(self.table, self.state.compressor.cache)
+        return self.compressed.read(self.table, self.state.compressor.cache, False)
 
     def found_prefix(self, length: i64) -> bytes:
         return (
@@ -1205,11 +1211,19 @@ class Database:
             raise CommandError(WRONGTYPE)
         return self.found_payload()
 
+    def found_string_for_part(self) -> bytes:
+        """found_expanded_string() for a command that reads only a part."""
+        if own_kind(self.table) > KIND_LAST_STRING:
+            raise CommandError(WRONGTYPE)
+        assert self.state.compressor is not None
+        is_large: bool = own_length(self.table) >= LARGE_STRING_BYTES
+        return self.compressed.read(self.table, self.state.compressor.cache, is_large)
+
     def expand_found_string(self) -> None:
         """Store the compressed string at the cursor uncompressed, for a change in place; raises WRONGTYPE."""
         self.set_found_form(own_kind(self.table), self.found_expanded_string(), None)
 
-    def waits(self, key: bytes, size: i64, expire_ms: i64, how: i64, payload: bytes) -> bool:
+    def waits(self, key: bytes, size: i64, expire_ms: i64, is_new: bool, payload: bytes) -> bool:
         """Decide whether a value that was just written stays uncompressed for now. `payload` may be left empty."""
         compressor = self.state.compressor
         assert compressor is not None
@@ -1217,41 +1231,53 @@ class Database:
             return True
         if compressor.is_eager:
             return False
-        lists = self.compressed.waiting
+        keys = self.compressed.waiting
         ttl_ms: i64 = expire_ms - self.state.now_ms if expire_ms != 0 else i64(0)
-        if not lists.contains(key):
-            if not compressor.waiting.admits(key, size, how, ttl_ms):
+        if not keys.contains(key):
+            if not compressor.waiting.admits(size, is_new, ttl_ms):
                 return False
             if compressor.looks_random(payload):
                 return True
-        compressor.waiting.wait(lists, key, size, how, ttl_ms)
+        compressor.waiting.wait(keys, key, size, ttl_ms)
         return True
 
     def compressed_now(
-        self, key: bytes, kind: i64, payload: bytes, expire_ms: i64, how: i64
+        self, key: bytes, kind: i64, payload: bytes, expire_ms: i64, is_new: bool
     ) -> tuple[i64, bytes]:
         """The kind and the payload to store for a value that is being written."""
         compressor = self.state.compressor
         assert compressor is not None
-        frame = (
-            None if self.waits(key, len(payload), expire_ms, how, payload) else compressor.compress(payload)
-        )
+        if compressor.is_used_in_parts(kind, payload) or self.waits(
+            key, len(payload), expire_ms, is_new, payload
+        ):
+            return kind, payload
+        frame = compressor.compress(payload)
         if frame is None:
             return kind, payload
         return KIND_OBJECT, self.compressed.add(kind, len(payload), frame, compressor.codec)
 
     def record_patch(self, key: bytes, size: i64) -> None:
         """The value at the cursor was changed in place, and now has this size."""
-        if size >= self.state.compressed_min_bytes:
-            if not self.waits(key, size, self.table.at_expire, PATCHED, b""):
+        if size >= self.state.compressed_min_bytes and not self.is_found_patched_string(size):
+            if not self.waits(key, size, self.table.at_expire, False, b""):
                 self.compress_found(key)
 
-    def record_list_write(self, key: bytes, value: List, how: i64) -> None:
+    def is_found_patched_string(self, size: i64) -> bool:
+        """Compressor.is_used_in_parts() without a copy of the value, which may be a StringBuffer but no other Value."""
+        kind: i64 = self.table.at_meta & META_KIND
+        assert self.state.compressor is not None
+        is_patched: bool = kind == KIND_STRING_RAW or kind == KIND_OBJECT
+        return is_patched and size >= LARGE_STRING_BYTES and not self.state.compressor.is_eager
+
+    def record_list_write(self, key: bytes, value: List, is_new: bool) -> None:
         """Its end nodes wait as a value does. They are most of a list of a few nodes."""
         compressor = self.state.compressor
         quicklist = value.quicklist
-        if compressor is not None and compressor.includes_ends and quicklist is not None:
-            if not self.waits(key, min(quicklist.ends_bytes(), i64(MAX_BYTES)), 0, how, b""):
+        if compressor is None or not compressor.is_on or quicklist is None:
+            return
+        self.compressed.record_list(key, quicklist.node_count())
+        if compressor.includes_ends:
+            if not self.waits(key, min(quicklist.ends_bytes(), i64(MAX_BYTES)), 0, is_new, b""):
                 self.compress_list_ends(value)
 
     def compress_list_ends(self, value: List) -> None:
@@ -1272,13 +1298,13 @@ class Database:
         if compressor is None or (kind == KIND_OBJECT and not isinstance(held, StringBuffer)):
             return
         size: i64 = held.size if isinstance(held, StringBuffer) else table.found_length()
-        if not state.compressed_min_bytes <= size <= MAX_BYTES:
+        if not state.compressed_min_bytes <= size <= MAX_BYTES or self.is_found_patched_string(size):
             return
         if key in state.guard.frozen:  # its copy is recognized by the stored object
-            compressor.wants_pass = True
+            compressor.has_skipped_frozen = True
             return
         payload = held.value() if isinstance(held, StringBuffer) else table.found_payload()
-        frame = compressor.compress(payload)
+        frame = None if compressor.is_used_in_parts(kind, payload) else compressor.compress(payload)
         if frame is not None:
             self.set_found_form(i64(KIND_STRING_RAW) if kind == KIND_OBJECT else kind, payload, frame)
 
@@ -1601,17 +1627,17 @@ class Database:
         """A key drawn uniformly, which may be an expired one; None in an empty database."""
         if self.size() == 0:
             return None
-        self.enter_random()
+        self.enter_random(self.state.rng)
         find_random(self.table, self.state.rng)
         return self.table.found_key()
 
-    def enter_random(self) -> None:
+    def enter_random(self, rng: Random64) -> None:
         """Make a random table current, weighted by its key count. The database must not be empty."""
         by_slot = self.by_slot
         if by_slot is None:
             return
         by_slot.add_changes()
-        left: i64 = self.state.rng.below(by_slot.count)
+        left: i64 = rng.below(by_slot.count)
         for table in by_slot.all:
             left -= table.count
             if left < 0:

@@ -250,7 +250,7 @@ class Evictor:
                     key = self.pool[self.keyspace.state.rng.below(len(self.pool))].key
                     self.pool = []
                 else:
-                    database.enter_random()
+                    database.enter_random(database.state.rng)
                     find_random(database.table, self.keyspace.state.rng)
                     key = database.table.found_key()
                 self.evict(database, key)

@@ -62,6 +62,7 @@ class KeyspaceState:
         self.guard: ChangeGuard = ChangeGuard(self.lazyfree)
         self.compressor: Compressor | None = None
         self.compressed_min_bytes: i64 = NEVER  # a shorter value is stored as it is
+        self.keeps_up_with_load: Callable[[], bool] | None = None  # see compression/background.py
         # Gives a library's vector room without copying it; see Heap.reserve() in server/process/heap.py.
         self.reserve_vector: Callable[[int, int, int, int], None] | None = None
         self.awaits_library: AwaitsLibrary = awaits_no_library

@@ -279,10 +279,7 @@ class AofLoading:
         try:
             stop: i64 = self.loaded_bytes() + limit_bytes
             while not self.done and self.loaded_bytes() < stop:
-                if (
-                    not make_room(engine.state.lazyfree, self.total_bytes)
-                    or not engine.keyspace.modules.build()
-                ):
+                if not make_room(engine.state, self.total_bytes) or not engine.keyspace.modules.build():
                     break
                 self.advance(stop)
         finally:

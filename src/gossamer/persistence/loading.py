@@ -16,8 +16,8 @@ from gossamer.base.limits import SANITIZE_ALWAYS
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.access import restored_field
 from gossamer.keyspace.keyspace import Keyspace
-from gossamer.keyspace.lazyfree import LazyFree
 from gossamer.keyspace.module_states import ModuleStates
+from gossamer.keyspace.state import KeyspaceState
 from gossamer.keyspace.walker import load_entry
 from gossamer.rdb.input import Input
 from gossamer.rdb.loader import Loader, LoadReport, LoadTarget
@@ -32,11 +32,14 @@ WAITING_FILE_BYTES: Final = 256 << 10  # a smaller file is loaded without waitin
 FREE_STEPS: Final = 256  # of lazy free, in one step of loading
 
 
-def make_room(lazyfree: LazyFree, file_bytes: i64) -> bool:
-    """Free a part of the deleted data; True if loading may go on. `file_bytes` is -1 if unknown.
+def make_room(state: KeyspaceState, file_bytes: i64) -> bool:
+    """Compress values, and free a part of the deleted data; True if loading may go on. `file_bytes` is -1 if unknown.
 
     Loading would outpace lazy free, and so need memory for both the new data and the data that it replaces.
     """
+    if state.keeps_up_with_load is not None and not state.keeps_up_with_load():
+        return False
+    lazyfree = state.lazyfree
     if 0 <= file_bytes < WAITING_FILE_BYTES:
         return True
     for _ in range(FREE_STEPS):
@@ -174,7 +177,7 @@ class SnapshotLoading:
             self.has_started = True
             self.reader.begin()
             self.target.keyspace.state.loaded_rdb_version = int(self.loader.report.version)
-        if not make_room(self.target.keyspace.state.lazyfree, self.known_bytes):
+        if not make_room(self.target.keyspace.state, self.known_bytes):
             return False
         if not self.is_read:
             self.is_read = self.reader.advance(limit_bytes)

@@ -148,8 +148,6 @@ def add_compression(info_fields: InfoFields, compression: Compression, used: int
     info_fields[b"used_memory_uncompressed_human"] = human_bytes(uncompressed)
     info_fields[b"compressed_keys"] = sum([int(db.compressed.count) for db in compression.keyspace.databases])
     info_fields[b"compression_dictionaries"] = 0 if dictionaries is None else len(dictionaries.trained)
-    info_fields[b"compression_pending_bytes"] = (
-        compressor.waiting.ordinary_bytes + compressor.waiting.busy_bytes
-    )
+    info_fields[b"compression_pending_bytes"] = compressor.waiting.bytes
     info_fields[b"compression_cache_bytes"] = compressor.cache.used_bytes
     info_fields[b"compression_in_progress"] = int(compression.is_converting())

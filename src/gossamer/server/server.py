@@ -292,9 +292,9 @@ class Server:
         limit: i64 = engine.limits.maxmemory_bytes
         if compression is None or used <= limit or limit == 0:
             return self.evict(used)
-        if self.evict(compression.make_room(used, self.clock, False)):
+        if self.evict(compression.make_room(used, False)):
             return True
-        return compression.make_room(self.memory.counted_for_eviction_bytes(), self.clock, True) <= limit
+        return compression.make_room(self.memory.counted_for_eviction_bytes(), True) <= limit
 
     def evict(self, used: i64) -> bool:
         if used <= self.engine.limits.maxmemory_bytes or self.engine.logs.latency.threshold_ms == 0:

@@ -194,7 +194,7 @@ class Run:
         compression = machine.engine.compression
         for setting in ("no", "yes"):
             machine.do("CONFIG", "SET", "value-compression", setting)
-            compression.start_wanted_pass()
+            compression.current_pass.start()
             while compression.current_pass.is_running:
                 compression.current_pass.step()
                 if self.rng.random() < 0.002:

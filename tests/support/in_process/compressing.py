@@ -77,5 +77,5 @@ class Compressing:
             entries = database.compressed
             assert (entries.count, sum(entries.uses), entries.saved_bytes) == (count, count, saved)
             assert [codec is not None for codec in entries.codecs] == [uses > 0 for uses in entries.uses]
-            waiting += entries.waiting.ordinary.bytes + entries.waiting.busy.bytes
-        assert waiting == self.compressor.waiting.ordinary_bytes + self.compressor.waiting.busy_bytes
+            waiting += entries.waiting.bytes
+        assert waiting == self.compressor.waiting.bytes

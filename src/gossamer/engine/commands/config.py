@@ -19,7 +19,8 @@ from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_log import NEVER
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY
 from gossamer.keyspace.compression.background import Compression
-from gossamer.keyspace.compression.dictionaries import zstd_library
+from gossamer.keyspace.compression.dictionaries import Dictionaries
+from gossamer.keyspace.compression.zstd import working_library
 from gossamer.rdb.compression.codecs import builtin_codec
 
 HELP: Final = (
@@ -247,15 +248,19 @@ class EngineSettings:
     def apply_compression(self) -> None:
         engine = self.engine
         settings = self.config.settings
-        if engine.compression is None:
-            if not settings.value_compression and settings.list_compress_depth == 0:
-                return
-            if settings.value_compression:
-                zstd_library()  # so that a refusal leaves nothing behind
-            background = engine.backends.hooks.new_background()
-            engine.compression = Compression(engine.keyspace, builtin_codec(), background)
-        engine.compression.compressor.is_eager = settings.debug_compress_at_once
-        engine.compression.configure(settings.value_compression, settings.list_compress_depth)
+        compression = engine.compression
+        if compression is None and not settings.value_compression and settings.list_compress_depth == 0:
+            return
+        dictionaries = None if compression is None else compression.compressor.dictionaries
+        if settings.value_compression and dictionaries is None:
+            library = working_library()  # first, so that a refusal leaves nothing behind
+            dictionaries = Dictionaries(library, engine.backends.hooks.new_background(), engine.backends.log)
+        if compression is None:
+            compression = Compression(engine.keyspace, builtin_codec())
+            engine.compression = compression
+        compression.compressor.dictionaries = dictionaries
+        compression.compressor.is_eager = settings.debug_compress_at_once
+        compression.configure(settings.value_compression, settings.list_compress_depth)
 
     def apply_import_mode(self) -> None:
         if self.engine.server_flags.bits & SERVER_LOADING:

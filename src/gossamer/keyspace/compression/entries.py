@@ -20,12 +20,13 @@ from gossamer.datatypes.buckets import META_KIND, META_OBJECT
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import KIND_OBJECT
 from gossamer.keyspace.compression.read_cache import ReadCache
-from gossamer.keyspace.compression.waiting import WaitingLists
+from gossamer.keyspace.compression.waiting import WaitingKeys
 
 HEAD_BYTES: Final = 4
 CODEC_SHIFT: Final = 4
 CODEC_MASK: Final = 0xFF
 LENGTH_SHIFT: Final = 12
+LONG_LIST_NODES: Final = 16
 
 
 def is_compressed(table: PackedTable) -> bool:
@@ -54,10 +55,18 @@ class CompressedEntries:
         self.saved_bytes: i64 = 0  # by the entries, and by the nodes of lists
         self.codecs: list[Codec | None] = []
         self.uses: vec[i64] = vec[i64]()
-        self.waiting: WaitingLists = WaitingLists()
+        self.waiting: WaitingKeys = WaitingKeys()
+        self.long_lists: set[bytes] = set()  # their keys; sampling.py removes those that are gone
         self.pass_cursor: i64 = -1  # where the running pass continues its scan; -1 if it has ended here
         self.pass_keys: list[bytes] = []  # scanned, and not visited yet
         self.pass_node: i64 = 0  # if the last of those is a list: its position in it, or 0
+
+    def record_list(self, key: bytes, nodes: i64) -> bool:
+        """Remember a long list, which a sample of keys would miss. Returns whether it is a new one."""
+        if nodes < LONG_LIST_NODES or key in self.long_lists:
+            return False
+        self.long_lists.add(key)
+        return True
 
     def add(self, kind: i64, size: i64, frame: bytes, codec: Codec) -> bytes:
         """Count a new entry, and return its payload."""
@@ -105,13 +114,13 @@ class CompressedEntries:
         frame = table.found_part(HEAD_BYTES, table.found_length())
         return self.codec_of(table).decompress(frame, own_length(table))
 
-    def read(self, table: PackedTable, cache: ReadCache) -> bytes:
+    def read(self, table: PackedTable, cache: ReadCache, is_read_in_parts: bool) -> bytes:
         """decompress() for a command, which is likely to be repeated."""
         key = key_at_cursor(table)
         data = cache.get(key, self)
         if data is None:
             data = self.decompress(table)
-            cache.offer(key, self, hash_of(key), data)
+            cache.offer(key, self, hash_of(key), data, is_read_in_parts)
         return data
 
 

@@ -38,6 +38,9 @@ class ReadCache:
         self.used_bytes: i64 = 0
         self.limit_bytes: i64 = 0
         self.large_limit_bytes: i64 = 0  # large values are admitted up to here
+        self.parts_limit_bytes: i64 = (
+            0  # and those that are read in parts, which cost most beside their reply
+        )
         self.seen: vec[i32] = vec[i32]([0] * SEEN_SLOTS)  # a part of the hash of recently read keys
         self.elapsed_ms: i64 = 0
         self.last: Copy = Copy(None, None, b"")  # a command may read its value several times
@@ -50,7 +53,7 @@ class ReadCache:
         last = self.last
         return last.data if last.owner is owner and last.key == key else None
 
-    def offer(self, key: object, owner: object, hashed: i64, data: bytes) -> None:
+    def offer(self, key: object, owner: object, hashed: i64, data: bytes, is_read_in_parts: bool) -> None:
         """Record a value that get() has missed."""
         last = self.last
         last.key = key
@@ -62,7 +65,8 @@ class ReadCache:
             self.seen[slot] = i32(tag)
             return
         size: i64 = i64(len(data)) + COPY_BYTES
-        if self.used_bytes + size <= (self.large_limit_bytes if size >= LARGE_BYTES else self.limit_bytes):
+        limit: i64 = self.large_limit_bytes if size >= LARGE_BYTES else self.limit_bytes
+        if self.used_bytes + size <= (self.parts_limit_bytes if is_read_in_parts else limit):
             self.drop(key)
             copy = Copy(key, owner, data)
             self.copies[key] = copy
@@ -100,7 +104,7 @@ class ReadCache:
             if self.position >= len(ring):
                 self.position = 0
             copy = ring[self.position]
-            if copy.is_used and copy.owner is not None and self.used_bytes <= self.large_limit_bytes:
+            if copy.is_used and copy.owner is not None and self.used_bytes <= self.parts_limit_bytes:
                 copy.is_used = False
                 self.position += 1
                 continue

@@ -13,19 +13,11 @@ from gossamer.datatypes.buckets import reference_bytes
 from gossamer.datatypes.packed_table import NEVER, PackedTable, sweep
 from gossamer.keyspace.lazyfree import LazyFree
 
-# How a value was written.
-CREATED: Final = 0
-REPLACED: Final = 1
-PATCHED: Final = 2  # in place, at a cost that does not depend on its size
-
 QUIET_MS: Final = 1000
-PATCHED_BYTES_PER_MS: Final = 64  # a patched value waits longer, as expanding it again costs more
 SHORT_TTL_MS: Final = 10_000  # a value that expires this soon waits until then
 WAITING_MAX_BYTES: Final = 128 << 20
 CREATED_MAX_BYTES: Final = 8 << 20  # most new values are not written again soon
 RESERVED_SHARE: Final = 32  # 1/32 of `maxmemory` may wait even in a full server
-BUSY_MIN_BYTES: Final = 32 << 10
-BUSY_SHARE: Final = 8
 KEY_BYTES: Final = 32  # a listed key's memory, without its name
 SWEPT_BUCKETS: Final = 4096
 
@@ -94,102 +86,59 @@ class WaitingKeys:
 
 
 @final
-class WaitingLists:
-    """The waiting keys of one database. A large value that was written again while it waited is busy.
-
-    Expanding such a value for each write would take milliseconds, so busy values may take 1/BUSY_SHARE of `maxmemory`
-    even while keys are evicted.
-    """
-
-    def __init__(self) -> None:
-        self.ordinary: WaitingKeys = WaitingKeys()
-        self.busy: WaitingKeys = WaitingKeys()
-
-    def contains(self, key: bytes) -> bool:
-        return self.ordinary.contains(key) or self.busy.contains(key)
-
-
-@final
 class WaitingPolicy:
     """Decides which written values wait, and keeps the totals of all databases."""
 
     def __init__(self) -> None:
         self.now_ms: i64 = 0  # monotonic
-        self.ordinary_bytes: i64 = 0
-        self.busy_bytes: i64 = 0
+        self.bytes: i64 = 0
         self.tables_bytes: i64 = 0
         self.reserved_bytes: i64 = WAITING_MAX_BYTES
-        self.busy_limit_bytes: i64 = 0  # in a full server
-        self.patched_key: bytes | None = None  # the object that admits() was last asked about
         self.room_bytes: i64 = 0  # an estimate of the memory that is not needed soon
 
     def measure(self, maxmemory_bytes: i64, used_bytes: i64) -> None:
         self.reserved_bytes = WAITING_MAX_BYTES
-        self.room_bytes = WAITING_MAX_BYTES
-        self.busy_limit_bytes = maxmemory_bytes // BUSY_SHARE if maxmemory_bytes > 0 else NEVER
+        self.room_bytes = NEVER // 2
         if maxmemory_bytes > 0:
             self.reserved_bytes = min(maxmemory_bytes // RESERVED_SHARE, i64(WAITING_MAX_BYTES))
             self.room_bytes = maxmemory_bytes - maxmemory_bytes // 8 - used_bytes
 
+    def limit_bytes(self) -> i64:
+        return i64(WAITING_MAX_BYTES) if self.room_bytes > 0 else self.reserved_bytes
+
     def has_too_many(self) -> bool:
-        """Whether some ordinary values must go early: they were admitted while there was more room."""
-        return self.ordinary_bytes > (i64(WAITING_MAX_BYTES) if self.room_bytes > 0 else self.reserved_bytes)
+        """Whether some values must go early: they were admitted while there was more room."""
+        return self.bytes > self.limit_bytes()
 
-    def has_too_many_busy(self) -> bool:
-        return self.room_bytes <= 0 and self.busy_bytes > self.busy_limit_bytes
-
-    def admits(self, key: bytes, size: i64, how: i64, ttl_ms: i64) -> bool:
+    def admits(self, size: i64, is_new: bool, ttl_ms: i64) -> bool:
         """Whether a value that is not waiting yet may begin to. `ttl_ms` is 0 without an expire time."""
         self.room_bytes -= size
-        total: i64 = self.ordinary_bytes + size
-        if how == CREATED and not 0 < ttl_ms <= SHORT_TTL_MS:
-            return total <= min(self.reserved_bytes // 4, i64(CREATED_MAX_BYTES))
-        if how == PATCHED:
-            if key is self.patched_key:  # one command, such as PFADD, may patch a value many times
-                return True
-            self.patched_key = key
-        is_large: bool = size >= BUSY_MIN_BYTES
-        if total + self.busy_bytes > WAITING_MAX_BYTES and not (is_large and how == PATCHED):
-            return False
-        if self.room_bytes > 0 or total <= self.reserved_bytes:
-            return True
-        return is_large and total + self.busy_bytes - self.reserved_bytes <= self.busy_limit_bytes
+        if is_new and not 0 < ttl_ms <= SHORT_TTL_MS:
+            return self.bytes + size <= min(self.reserved_bytes // 4, i64(CREATED_MAX_BYTES))
+        return self.bytes + size <= self.limit_bytes()
 
-    def wait(self, lists: WaitingLists, key: bytes, size: i64, how: i64, ttl_ms: i64) -> None:
+    def wait(self, keys: WaitingKeys, key: bytes, size: i64, ttl_ms: i64) -> None:
         """Begin or prolong the wait of a value that was just written."""
-        wait_ms: i64 = QUIET_MS + (size // PATCHED_BYTES_PER_MS if how == PATCHED else i64(0))
+        wait_ms: i64 = QUIET_MS
         if 0 < ttl_ms <= SHORT_TTL_MS:
             wait_ms = max(wait_ms, ttl_ms + QUIET_MS // 4)
-        before: i64 = self.ordinary_bytes + self.busy_bytes
-        self.count(lists, -1)
-        is_rewritten: bool = size >= BUSY_MIN_BYTES and (
-            lists.ordinary.remove(key) or lists.busy.contains(key)
-        )
-        busy_bytes: i64 = self.busy_bytes + lists.busy.bytes + size
-        if is_rewritten and (self.room_bytes > 0 or busy_bytes <= self.busy_limit_bytes):
-            lists.busy.put(key, size, self.now_ms + wait_ms)
-        else:
-            if is_rewritten:
-                lists.busy.remove(key)
-            lists.ordinary.put(key, size, self.now_ms + wait_ms)
-        self.count(lists, 1)
-        self.room_bytes -= max(self.ordinary_bytes + self.busy_bytes - before, i64(0))
+        before: i64 = self.bytes
+        self.count(keys, -1)
+        keys.put(key, size, self.now_ms + wait_ms)
+        self.count(keys, 1)
+        self.room_bytes -= max(self.bytes - before, i64(0))
 
-    def take(self, lists: WaitingLists, ordinary_before_ms: i64, busy_before_ms: i64) -> bytes | None:
-        """End the wait of a key that is due before the time for its list."""
-        self.count(lists, -1)
-        key = lists.ordinary.take(ordinary_before_ms)
-        if key is None:
-            key = lists.busy.take(busy_before_ms)
-        self.count(lists, 1)
+    def take(self, keys: WaitingKeys, before_ms: i64) -> bytes | None:
+        """End the wait of a key that is due before that time."""
+        self.count(keys, -1)
+        key = keys.take(before_ms)
+        self.count(keys, 1)
         return key
 
-    def clear(self, lists: WaitingLists, lazyfree: LazyFree) -> None:
-        self.count(lists, -1)
-        lists.ordinary.clear(lazyfree)
-        lists.busy.clear(lazyfree)
+    def clear(self, keys: WaitingKeys, lazyfree: LazyFree) -> None:
+        self.count(keys, -1)
+        keys.clear(lazyfree)
 
-    def count(self, lists: WaitingLists, sign: i64) -> None:
-        self.ordinary_bytes += sign * lists.ordinary.bytes
-        self.busy_bytes += sign * lists.busy.bytes
-        self.tables_bytes += sign * (lists.ordinary.table_bytes + lists.busy.table_bytes)
+    def count(self, keys: WaitingKeys, sign: i64) -> None:
+        self.bytes += sign * keys.bytes
+        self.tables_bytes += sign * keys.table_bytes

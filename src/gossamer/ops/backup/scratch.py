@@ -153,7 +153,7 @@ class ScratchServer(ConnectedServer, AbstractContextManager["ScratchServer"]):
             room_bytes = min(room_bytes, limit_bytes - used_bytes)
         if used_bytes >= room_bytes * COMPRESSION_SHARE:
             self.may_compress = False
-            with suppress(Refused):  # the library is missing, and the data may fit anyway
+            with suppress(Refused):  # the library is missing or too old, and the data may fit anyway
                 self.call("CONFIG", "SET", VALUE_COMPRESSION, "yes")
 
     def snapshot(self) -> ReplicaSnapshot:

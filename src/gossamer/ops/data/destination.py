@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from gossamer.keyspace.compression.compressor import looks_like_bitmap
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.errors import NO_HINT
@@ -32,6 +33,7 @@ from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.data.writer import KeyWriter, decoding
 from gossamer.ops.topology.failover_check import FailoverInProgress, is_replaced
 from gossamer.rdb.format import TYPE_HASH_LISTPACK, TYPE_LIST_QUICKLIST_2, TYPE_STRING
+from gossamer.rdb.input import Input
 from gossamer.rdb.transfer.conversion import Losses
 from gossamer.rdb.transfer.entries import Entry
 from gossamer.rdb.transfer.entry_batches import KEY_OVERHEAD_BYTES, memory_needed
@@ -55,6 +57,9 @@ def lacks_room(fields: Info, needed_bytes: int) -> bool:
 def memory_if_compressed(entry: Entry) -> int:
     """Like `memory_needed`, in a server with `value-compression`. That shrinks a value at least as much as RDB does."""
     needed = memory_needed([entry])
+    if entry.value_type == TYPE_STRING and needed <= COMPRESSED_MAX_BYTES:
+        if looks_like_bitmap(Input(entry.value).string()):
+            return needed
     is_packed = entry.value_type in (TYPE_STRING, TYPE_HASH_LISTPACK) and needed <= COMPRESSED_MAX_BYTES
     if is_packed or entry.value_type == TYPE_LIST_QUICKLIST_2:
         return min(needed, 2 * (len(entry.value) + len(entry.key) + KEY_OVERHEAD_BYTES))
