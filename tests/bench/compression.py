@@ -208,6 +208,8 @@ def hard_cases(
             500, [("SET", each, bitmap)], [("SETBIT", some, 99_999, bit) for bit in (0, 1)],
         ),
         "GETBIT in 500 bitmaps of 128 KB": (500, [("SET", each, bitmap)], [("GETBIT", some, 99_999)]),
+        "GETBIT in 365 bitmaps of 512 KB": (365, [("SET", each, bitmap * 4)], [("GETBIT", some, 99_999)]),
+        "GETRANGE in 365 values of 800 KB": (365, [("SET", each, page)], [("GETRANGE", some, 99_000, 99_099)]),
         "GET of 10 values of 800 KB": (10, [("SET", each, page)], [("GET", some)]),
         "SET of 10 values of 800 KB": (10, [("SET", each, page)], [("SET", some, page)]),
         "SET of compressed data": (

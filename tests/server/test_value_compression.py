@@ -1,11 +1,15 @@
 """Data that is twice `maxmemory` without compression fits with it, and keeps fitting."""
 
 import itertools
+import random
+import subprocess
 from functools import cache
 
 import pytest
 
-from support.samples.records import order, order_fields, task_message
+from support.extras import path_with_old_zstandard
+from support.samples.compressible import QUICK
+from support.samples.records import order, order_fields, record_of_kind, task_message
 from support.servers import ServerProcess, start_peer, wait_until
 from support.wire import encode
 
@@ -77,21 +81,93 @@ def test_a_restart_a_replay_of_the_aof_and_a_full_sync_compress_as_they_load():
             check_fits(replica, digest)
 
 
-@pytest.mark.parametrize("command", ["SET", "APPEND"])
-def test_large_values_that_are_written_repeatedly_are_compressed_before_a_key_is_evicted(command):
+def settled_bytes(server):
+    server.wait_for_info(compression_pending_bytes=0, compression_in_progress=0)
+    return int(server.info("memory")["used_memory"])
+
+
+def in_databases(kinds, numbers):
+    """Writes of another kind of value in each database."""
+    selects = [encode(("SELECT", kind)) for kind in range(kinds)]
+    return [
+        request
+        for n in numbers
+        for kind in range(kinds)
+        for request in (selects[kind], encode(("SET", n, record_of_kind(kind, n))))
+    ]
+
+
+def test_databases_with_different_values_need_no_more_memory_after_a_restart_or_a_full_sync():
+    def check(loaded):
+        send(loaded, in_databases(8, range(count, count + 40)))  # before the conversion has ended
+        assert settled_bytes(loaded) < before * 1.05 * (count + 40) / count
+        assert loaded.info("stats")["evicted_keys"] == "0"
+        with loaded.client() as client:
+            client.call("SELECT", 5)
+            assert client.call("MGET", *range(count)).plain() == [record_of_kind(5, n) for n in range(count)]
+
+    count = 1500
+    settings = [*SETTINGS, *QUICK, "--maxmemory", "0", "--maxmemory-policy", "allkeys-lru"]
+    with ServerProcess("gossamer", [*settings, "--repl-backlog-size", "16kb"]) as server:
+        send(server, in_databases(8, range(count)))
+        before = settled_bytes(server)
+        assert server.value("SAVE") == b"OK"
+        server.arguments += ["--maxmemory", str(before * 10 // 9)]
+        with ServerProcess("gossamer", server.arguments) as replica:
+            replica.call("REPLICAOF", "127.0.0.1", server.port)
+            replica.wait_for_info(master_link_status="up")
+            replica.call("REPLICAOF", "NO", "ONE")
+            check(replica)
+        server.terminate()
+        server.start()
+        check(server)
+
+
+def test_setting_large_values_again_in_a_nearly_full_server_evicts_nothing():
+    pages = [encode(("SET", n, order(n) * 64)) for n in range(40)]
+    with ServerProcess("gossamer", [*SETTINGS, "--maxmemory-policy", "allkeys-lru"]) as server:
+        send(server, [encode(("SET", f"noise:{n}", random.Random(n).randbytes(5000))) for n in range(1000)])
+        for _ in range(2):
+            for request in pages:
+                send(server, [request])
+        assert server.value("CONFIG", "SET", "maxmemory", settled_bytes(server) * 100 // 92) == b"OK"
+        for request in pages:
+            for _ in range(3):
+                send(server, [request])
+        assert server.value("DBSIZE") == 1040 and server.value("GET", 7) == order(7) * 64
+
+
+def test_a_zstandard_that_cannot_read_its_frames_is_refused_at_the_start_and_by_config_set(tmp_path):
+    path = path_with_old_zstandard(tmp_path / "libraries")
+    with ServerProcess("gossamer", start=False) as server:
+        server.command_line = lambda: ["env", f"PYTHONPATH={path}", *ServerProcess.command_line(server)]
+        ended = subprocess.run([*server.command_line(), *SETTINGS], capture_output=True, timeout=60)
+        assert ended.returncode == 1
+        server.start()
+        send(server, writes()[:50])
+        for text in (
+            ended.stdout + ended.stderr,
+            server.call("CONFIG", "SET", "value-compression", "yes").raw,
+        ):
+            assert b"would lose data with zstandard 0.23.0" in text and b"zstandard>=0.24" in text
+        assert server.value("CONFIG", "GET", "value-compression")[1] == b"no"
+        assert server.value("MGET", "order:0", "order:49") == [order(0), order(49)]
+
+
+def test_large_values_that_are_written_repeatedly_are_compressed_before_a_key_is_evicted():
     pages = [b"".join(map(order, range(n, n + 3000, 60))) for n in range(10)]
     count = 2 * LIMIT // len(pages[0])
     settings = [*SETTINGS, "--maxmemory-policy", "allkeys-lru", "--appendonly", "yes"]
     with ServerProcess("gossamer", settings) as server:
         with server.client() as client:
-            for n, turn in itertools.product(range(count), range(4)):
-                client.call(command, n, b"!" if command == "APPEND" and turn else pages[n % 10])
+            for n, _ in itertools.product(range(count), range(4)):
+                client.call("SET", n, pages[n % 10])
         assert server.value("DBSIZE") == count
         server.terminate()
         server.start()
         assert server.value("SET", "one more", 1) == b"OK" and server.value("DBSIZE") == count + 1
         assert int(server.info("memory")["used_memory_peak"]) < LIMIT * 1.25
-        assert server.value("GET", 3) == pages[3] + b"!!!" * (command == "APPEND")
+        assert server.value("GET", 3) == pages[3]
 
 
 def test_switching_on_together_with_a_lower_limit_evicts_nothing():

@@ -13,6 +13,37 @@ MODULES = {
 }
 
 
+OLD_ZSTANDARD = """
+from zstandard import *
+from zstandard import ZstdDecompressor as Working
+
+__version__ = "0.23.0"
+
+
+class ZstdDecompressor:
+    def __init__(self, **options):
+        self.working = Working(**options)
+
+    def __getattr__(self, name):
+        return getattr(self.working, name)
+
+    def decompress(self, frame, **options):
+        if not frame.startswith(FRAME_HEADER):
+            raise ZstdError("error determining content size from frame header")
+        return self.working.decompress(frame, **options)
+"""
+
+
+def path_with_old_zstandard(directory):
+    """A PYTHONPATH with which zstandard has the fault of 0.23: decompress() needs the magic number."""
+    directory.mkdir()
+    (directory / "zstandard.py").write_text(
+        f"import sys\nsys.path.remove({str(directory)!r})\ndel sys.modules['zstandard']\n{OLD_ZSTANDARD}\n"
+        "vars(sys.modules['zstandard']).update(ZstdDecompressor=ZstdDecompressor, __version__=__version__)\n"
+    )
+    return os.pathsep.join([str(directory), str(PACKAGE_ROOT)])
+
+
 def search_path(directory, extras):
     """A PYTHONPATH with which the libraries of all other extras cannot be imported. Creates `directory` for it."""
     directory.mkdir()

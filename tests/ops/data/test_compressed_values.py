@@ -4,6 +4,7 @@ import pytest
 
 from gossamer.ops.backup import scratch
 from gossamer.ops.backup.scratch import ScratchServer
+from support.extras import path_with_old_zstandard
 from support.samples.compressible import (
     COMPRESSING,
     LIMIT_BYTES,
@@ -76,8 +77,16 @@ def test_config_set_warns_that_the_data_will_not_fit_without_compression(source)
     assert "will not fit" in succeeds("config", "set", source, "value-compression", "no", "--dry-run")
 
 
-@pytest.mark.parametrize("room_bytes", [4 * LIMIT_BYTES, 1 << 40])
-def test_a_temporary_server_compresses_only_if_memory_is_short(store, monkeypatch, room_bytes):
+@pytest.mark.parametrize(
+    ("room_bytes", "library", "setting"),
+    [(4 * LIMIT_BYTES, "current", "yes"), (1 << 40, "current", "no"), (4 * LIMIT_BYTES, "too old", "no")],
+)
+def test_a_temporary_server_compresses_only_if_memory_is_short_and_the_library_works(
+    store, monkeypatch, tmp_path, room_bytes, library, setting
+):
+    if library == "too old":
+        path_with_old_zstandard(tmp_path / "libraries")
+        monkeypatch.syspath_prepend(tmp_path / "libraries")  # the temporary server inherits the path
     close, settings = ScratchServer.close, []
 
     def record_and_close(server):
@@ -88,7 +97,18 @@ def test_a_temporary_server_compresses_only_if_memory_is_short(store, monkeypatc
     monkeypatch.setattr(scratch, "memory_room_bytes", lambda: room_bytes)
     monkeypatch.setattr(scratch, "MEMORY_CHECK_BYTES", 1 << 20)
     assert f"restored {len(RECORDS)} keys" in succeeds("backup", "verify", store)
-    assert settings == ["yes" if room_bytes < 1 << 40 else "no"]
+    assert settings == [setting]
+
+
+def test_a_restore_does_not_expect_bitmaps_to_shrink():
+    with (
+        ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0"]) as plain,
+        ServerProcess("gossamer", [*COMPRESSING, "--maxmemory-policy", "allkeys-lru"]) as target,
+    ):
+        do(plain, *[["SETBIT", f"day:{n}", 3_000_000, 1] for n in range(14)])
+        do(target, "MSET a 1 b 2")
+        assert "would evict keys" in fails("restore", plain, target, "--keys", "*")
+        assert target.info("stats")["evicted_keys"] == "0" and do(target, "MGET a b") == [b"1", b"2"]
 
 
 def test_a_list_that_fits_only_compressed_is_not_expected_to_evict():

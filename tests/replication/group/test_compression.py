@@ -4,7 +4,7 @@ import pytest
 
 from gossamer.base.errors import ConfigError
 from gossamer.testing.group import member_of
-from support.extras import search_path
+from support.extras import path_with_old_zstandard, search_path
 from support.samples.compressible import LIMIT_BYTES, QUICK, assert_fits, records, write
 from support.servers import ServerProcess
 from support.systems.group_files import GroupWithFiles
@@ -17,8 +17,11 @@ KEY = b"setting:value-compression"
 
 
 @pytest.mark.processes
-def test_a_member_has_the_setting_before_it_loads_and_one_without_the_library_says_so(tmp_path):
-    values, path = records(), search_path(tmp_path / "libraries", ["testing"])
+@pytest.mark.sample(1)
+@pytest.mark.parametrize("library", ["too old", "missing"])
+def test_a_member_has_the_setting_before_it_loads_and_one_without_the_library_says_so(tmp_path, library):
+    values, directory = records(), tmp_path / "libraries"
+    path = search_path(directory, ["testing"]) if library == "missing" else path_with_old_zstandard(directory)
     with GroupOfProcesses(arguments=[*QUICK, "--quorum-timeout", "60"], start=False) as group:
         first, second, lacking = group.members
         lacking.command_line = lambda: ["env", f"PYTHONPATH={path}", *ServerProcess.command_line(lacking)]
@@ -30,6 +33,7 @@ def test_a_member_has_the_setting_before_it_loads_and_one_without_the_library_sa
         group.wait_until_whole()
         assert lacking.info("memory")["maxmemory"] == str(LIMIT_BYTES)
         assert lacking.log.read_text().count(f"cannot use the group's {NAME}") == 1
+        assert "compressed_keys" not in lacking.info("memory")
         (finding,) = (
             each for each in run_json("doctor", [at(first)])[1]["findings"] if "compression" in each["kind"]
         )

@@ -9,6 +9,15 @@ from gossamer.server.assembly import assemble_engine
 from support.in_process.engines import BugsKept, EngineClient
 
 
+class LinesKept(BugsKept):
+    def __init__(self):
+        super().__init__()
+        self.lines = []
+
+    def write(self, level, text):
+        self.lines.append(text)
+
+
 class Compressing:
     def __init__(self, by_slot=False, compat="redis:8.8", **directives):
         self.clock = ManualClock()
@@ -18,7 +27,8 @@ class Compressing:
         config.set(
             [(name.replace("_", "-").encode(), str(value).encode()) for name, value in directives.items()]
         )
-        self.engine = assemble_engine(self.clock, config, log=BugsKept())
+        self.log = LinesKept()
+        self.engine = assemble_engine(self.clock, config, log=self.log)
         if by_slot:
             self.engine.keyspace.keep_by_slot()
         self.client = EngineClient(self.engine)

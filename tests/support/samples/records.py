@@ -28,6 +28,13 @@ def order(number):
     return json.dumps(order_fields(number)).encode()
 
 
+def record_of_kind(kind, number):
+    """About 1,000 bytes of JSON. Two kinds have nothing in common, as the values of two applications."""
+    names = random.Random(kind)
+    chance = random.Random(number * 1000 + kind)
+    return json.dumps({names.randbytes(10).hex(): chance.randrange(10**6) for _ in range(30)}).encode()
+
+
 def task_message(number):
     """About 1,000 bytes, with the fields of a message of Celery."""
     chance = random.Random(number)
