@@ -123,6 +123,19 @@ def test_databases_with_different_values_need_no_more_memory_after_a_restart_or_
         check(server)
 
 
+def test_a_long_list_gets_a_dictionary_while_it_loads():
+    messages = [task_message(n) for n in range(1000)]
+    with ServerProcess("gossamer", [*SETTINGS, *QUICK, "--maxmemory", "0"]) as server:
+        send(server, [encode(("RPUSH", "queue", *messages))] * 20)
+        before = settled_bytes(server)
+        assert server.value("SAVE") == b"OK"
+        server.terminate()
+        server.start()
+        assert settled_bytes(server) < before * 1.1
+        assert int(server.info("memory")["used_memory_peak"]) < before * 1.4
+        assert server.value("LRANGE", "queue", 19_000, -1) == messages
+
+
 def test_setting_large_values_again_in_a_nearly_full_server_evicts_nothing():
     pages = [encode(("SET", n, order(n) * 64)) for n in range(40)]
     with ServerProcess("gossamer", [*SETTINGS, "--maxmemory-policy", "allkeys-lru"]) as server:

@@ -28,6 +28,16 @@ class NodeCompressor:
         """The frame, or None if the data is to stay as it is."""
         raise NotImplementedError
 
+    def wants_first_nodes(self, list_bytes: i64) -> bool:
+        """Whether a list of about this size, which is being loaded, should get a dictionary from train_on().
+
+        It is not stored before its last node has been read, so no sample of the stored values can include it in time.
+        """
+        raise NotImplementedError
+
+    def train_on(self, nodes: list[bytes]) -> None:
+        raise NotImplementedError
+
     def read_node(self, node: object, codec: Codec, frame: bytes, size: i64) -> bytes:
         """Decompress a node for a command, which is likely to be repeated."""
         raise NotImplementedError

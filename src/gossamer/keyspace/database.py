@@ -1229,7 +1229,7 @@ class Database:
         assert compressor is not None
         if size > MAX_BYTES:
             return True
-        if compressor.is_eager:
+        if compressor.is_eager or (is_new and compressor.is_loading):
             return False
         keys = self.compressed.waiting
         ttl_ms: i64 = expire_ms - self.state.now_ms if expire_ms != 0 else i64(0)

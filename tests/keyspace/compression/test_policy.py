@@ -10,6 +10,7 @@ import pytest
 import zstandard
 
 from gossamer.keyspace.compression.compressor import MAX_BYTES
+from gossamer.keyspace.compression.read_cache import SEEN_SLOTS, ReadCache
 from support.in_process.compressing import Compressing
 from support.samples.records import order, order_fields, record_of_kind, task_message
 
@@ -110,6 +111,16 @@ def test_a_large_string_that_is_changed_in_place_stays_uncompressed_until_it_is_
     server.wait_ms(1200)
     assert server.is_compressed("renamed")
     server.check_totals()
+
+
+def test_two_values_whose_hashes_collide_are_both_cached():
+    cache = ReadCache()
+    cache.limit_bytes = cache.parts_limit_bytes = 1 << 20
+    for _ in range(4):
+        for key, hashed in ((b"a", 5), (b"b", 5 + SEEN_SLOTS)):
+            cache.offer(key, cache, hashed, b"value", False)
+        cache.age(1000)
+    assert set(cache.copies) == {b"a", b"b"}
 
 
 def test_large_text_that_is_read_in_parts_is_cached_in_all_free_memory_and_its_stored_size_stays():

@@ -46,7 +46,6 @@ class Compression:
         self.rng: Random64 = Random64(0)  # the keyspace's own would change the replies of SPOP
         self.trial_ms: i64 = 0
         self.is_routine: bool = False  # the last trial followed the replacement of values, without growth
-        self.is_loading: bool = False
         self.slice_ended_us: i64 = 0
         self.limit_bytes: i64 = 0  # `maxmemory`, as make_room() last saw it
         self.ceiling_bytes: i64 = NEVER  # what it tolerates
@@ -97,11 +96,11 @@ class Compression:
         least_bytes: i64 = i64(SAMPLE_MAX_BYTES) if compressor.is_eager else i64(DICTIONARY_BYTES)
         if compressor.written_bytes < least_bytes or not compressor.is_on or self.is_in_trial():
             return
-        if (self.current_pass.is_running or compressor.wants_pass) and not self.is_loading:
+        if (self.current_pass.is_running or compressor.wants_pass) and not compressor.is_loading:
             return  # the earlier dictionary must be freed first
         stored: i64 = self.stored_bytes()
         has_rested: bool = compressor.waiting.now_ms - self.trial_ms >= REST_MS or compressor.is_eager
-        if has_rested or self.is_loading:  # otherwise each burst in a queue would count as growth
+        if has_rested or compressor.is_loading:  # otherwise each burst in a queue would count as growth
             compressor.trial_bytes = min(compressor.trial_bytes, stored)
         if stored > compressor.trial_bytes + compressor.trial_bytes // growth_share:
             self.start_trial()
@@ -113,6 +112,8 @@ class Compression:
         compressor = self.compressor
         assert compressor.dictionaries is not None
         compressor.dictionaries.samples = []
+        # Half the usual gain is enough after a load, so that a restart hardly needs more memory than before.
+        compressor.dictionaries.gain_share = 2 * GAIN_SHARE if compressor.wants_trial else GAIN_SHARE
         compressor.wants_trial = self.is_routine = False
         compressor.written_bytes = 0
         compressor.trial_bytes = self.stored_bytes()
@@ -128,9 +129,7 @@ class Compression:
         if sampler is None:
             if may_block:
                 dictionaries.await_training()
-            if dictionaries.end_trial(compressor.is_eager):
-                compressor.codec = dictionaries.current
-                compressor.wants_pass = True
+            if compressor.end_trial():
                 self.current_pass.is_running = False
             return not self.is_in_trial()
         if not sampler.is_done():
@@ -164,7 +163,7 @@ class Compression:
         """
         if self.is_in_trial():
             return self.continue_trial(False)
-        if not self.is_converting() or self.is_loading or self.keyspace.state.has_child:
+        if not self.is_converting() or self.compressor.is_loading or self.keyspace.state.has_child:
             return False
         self.continue_pass()
         return True
@@ -188,7 +187,7 @@ class Compression:
         waiting = compressor.waiting
         elapsed_ms: i64 = now_us // 1000 - waiting.now_ms if waiting.now_ms != 0 else i64(0)
         waiting.now_ms = now_us // 1000
-        self.is_loading = is_loading
+        compressor.is_loading = is_loading
         self.measure(used_bytes)
         compressor.cache.age(elapsed_ms)
         self.empty_ms = self.empty_ms + elapsed_ms if self.keyspace.size() == 0 and not is_loading else i64(0)
@@ -222,9 +221,11 @@ class Compression:
             has_due = self.end_wait(NEVER if waiting.has_too_many() else waiting.now_ms) >= 0
             now_us = clock.now_us()
         until_us = max(until_us, now_us + SLICE_US // 4)
+        before: i64 = self.data_bytes()
         has_steps: bool = True
         while has_steps and clock.now_us() < until_us:
             has_steps = self.convert_step()
+        self.raise_ceiling(self.data_bytes() - before)
         self.slice_ended_us = clock.now_us() if has_due or has_steps else i64(0)
         return has_due or has_steps
 
@@ -256,7 +257,7 @@ class Compression:
         compressor = self.compressor
         if not compressor.is_on:
             return True
-        self.is_loading = True
+        compressor.is_loading = True
         self.ceiling_bytes = NEVER
         compressor.wants_trial = False
         limit: i64 = self.keyspace.state.limits.maxmemory_bytes
@@ -282,7 +283,7 @@ class Compression:
         compressor.waiting.measure(limit, used_bytes)
         if compressor.depth == 0:
             return used_bytes
-        self.is_loading = False
+        compressor.is_loading = False
         if limit != self.limit_bytes:
             self.limit_bytes = limit
             self.ceiling_bytes = NEVER
@@ -319,9 +320,13 @@ class Compression:
             else:
                 break
         freed: i64 = before - self.data_bytes()
-        if self.ceiling_bytes != NEVER:
-            self.ceiling_bytes += current.visited_bytes // GAIN_SHARE + max(-freed, i64(0))
+        self.raise_ceiling(current.visited_bytes // GAIN_SHARE + max(-freed, i64(0)))
         return freed
+
+    def raise_ceiling(self, added_bytes: i64) -> None:
+        """No key is evicted for memory that the conversion itself takes, such as a second dictionary."""
+        if self.ceiling_bytes != NEVER and added_bytes > 0:
+            self.ceiling_bytes += added_bytes
 
     def data_bytes(self) -> i64:
         return self.keyspace.used_bytes() + self.compressor.used_bytes()

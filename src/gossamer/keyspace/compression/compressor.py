@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.codec import Codec, NodeCompressor
 from gossamer.base.intrinsics import address_of
 from gossamer.datatypes.value import KIND_LAST_STRING, KIND_STRING_RAW
-from gossamer.keyspace.compression.dictionaries import Dictionaries
+from gossamer.keyspace.compression.dictionaries import SAMPLES_MIN, Dictionaries
 from gossamer.keyspace.compression.read_cache import ReadCache
 from gossamer.keyspace.compression.waiting import WaitingPolicy
 from gossamer.keyspace.lazyfree import LazyFree
@@ -47,6 +47,7 @@ class Compressor(NodeCompressor):
         self.builtin: Codec = builtin  # for `list-compress-depth` alone
         self.is_on: bool = False  # `value-compression`
         self.includes_ends: bool = False  # the end nodes of a list are compressed when its writes pause
+        self.is_loading: bool = False
         self.is_eager: bool = (
             False  # for tests: compress every value at once, even if it grows, and train often
         )
@@ -108,6 +109,28 @@ class Compressor(NodeCompressor):
             data = codec.decompress(frame, size)
             self.cache.offer(node, frame, address_of(frame) >> 4, data, False)
         return data
+
+    def end_trial(self) -> bool:
+        """Switch to the dictionary of a finished training if it is better, and return whether it is."""
+        dictionaries = self.dictionaries
+        if dictionaries is None or not dictionaries.end_trial(self.is_eager):
+            return False
+        self.codec = dictionaries.current
+        self.wants_pass = True
+        return True
+
+    def wants_first_nodes(self, list_bytes: i64) -> bool:
+        return self.is_on and self.is_loading and list_bytes > self.trial_bytes
+
+    def train_on(self, nodes: list[bytes]) -> None:
+        dictionaries = self.dictionaries
+        assert dictionaries is not None
+        if len(nodes) >= SAMPLES_MIN:
+            dictionaries.samples = nodes
+            dictionaries.start_training()
+            dictionaries.await_training()
+            self.end_trial()
+            self.trial_bytes = 0  # this dictionary may not fit the other keys, so the next trial is due
 
     def start_over(self) -> None:
         """Compress nothing more with the dictionaries that exist. Each is freed with its last value."""

@@ -16,6 +16,7 @@ from gossamer.keyspace.garbage import is_last_unshared
 
 DICTIONARY_BYTES: Final = 320 << 10  # with the library's tables and a context for decompressing
 DICTIONARIES_MAX: Final = 128  # a load, or a snapshot, keeps the earlier ones in use; an entry can name 256
+SAMPLES_MIN: Final = 16  # the library refuses to train on a few
 TESTED_SHARE: Final = 4  # one in this many samples is kept from the training, for the comparison
 GAIN_SHARE: Final = (
     32  # a new dictionary must save 1/32. Two that are trained on the same values differ by less.
@@ -62,12 +63,15 @@ class Dictionaries:
         self.trained: list[ZstdCodec] = []  # those in use
         self.samples: list[bytes] = []  # for the next training
         self.training: Training | None = None
+        self.gain_share: i64 = GAIN_SHARE  # for the running trial
         self.is_failing: bool = False  # the last training has failed
 
     def used_bytes(self) -> i64:
         return i64(len(self.trained)) * DICTIONARY_BYTES
 
     def start_training(self) -> None:
+        if self.training is not None:
+            self.training.discard()
         training = Training(self.library, self.samples)
         self.training = training
         self.samples = []
@@ -102,7 +106,10 @@ class Dictionaries:
             return False
         candidate = ZstdCodec(self.library, content)
         current_bytes: i64 = self.current.stored_bytes(tested)
-        if candidate.stored_bytes(tested) >= current_bytes - current_bytes // GAIN_SHARE and not accepts_any:
+        if (
+            candidate.stored_bytes(tested) >= current_bytes - current_bytes // self.gain_share
+            and not accepts_any
+        ):
             return False
         self.current = candidate
         self.trained.append(candidate)

@@ -59,8 +59,10 @@ class ReadCache:
         last.key = key
         last.owner = owner
         last.data = data
-        slot: i64 = hashed & (SEEN_SLOTS - 1)
-        tag: i64 = ((hashed >> 14) + self.elapsed_ms // PERIOD_MS) & 0x3FFFFFFF
+        period: i64 = self.elapsed_ms // PERIOD_MS
+        # Two keys that share a slot keep each other out, so they get different ones in the next period.
+        slot: i64 = ((hashed & 0xFFFF) + (hashed >> 14 & 0xFFFF) * period) & (SEEN_SLOTS - 1)
+        tag: i64 = ((hashed >> 14) + period) & 0x3FFFFFFF
         if i64(self.seen[slot]) != tag:
             self.seen[slot] = i32(tag)
             return

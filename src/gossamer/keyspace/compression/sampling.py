@@ -17,6 +17,7 @@ from gossamer.datatypes.packed_table import find_random
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import KIND_OBJECT
 from gossamer.keyspace.compression.compressor import Compressor
+from gossamer.keyspace.compression.dictionaries import SAMPLES_MIN
 from gossamer.keyspace.compression.entries import own_length
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
@@ -58,9 +59,11 @@ class Sampler:
         return self.sampled_bytes >= SAMPLES_BYTES or self.draws >= min(self.population, i64(DRAWS_MAX))
 
     def has_found_enough(self, samples: list[bytes]) -> bool:
-        """Whether the data is large enough for a dictionary, judging by the draws. The library needs a few samples."""
+        """Whether the data is large enough for a dictionary, judging by the draws."""
         least_bytes: i64 = i64(0) if self.compressor.is_eager else i64(SAMPLES_BYTES)
-        return len(samples) >= 16 and self.sampled_bytes * self.population >= least_bytes * self.draws
+        return (
+            len(samples) >= SAMPLES_MIN and self.sampled_bytes * self.population >= least_bytes * self.draws
+        )
 
     def step(self, samples: list[bytes]) -> None:
         """Draw a value, and add a piece of it to `samples` if it is one that the server compresses."""

@@ -13,10 +13,11 @@ written as a plain node (container 1), which every release reads alike.
 """
 
 from collections.abc import Iterable, Iterator
-from typing import cast, final
+from typing import Final, cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.codec import NodeCompressor
 from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
@@ -43,6 +44,8 @@ from gossamer.rdb.packed.legacy import ziplist_entries
 from gossamer.rdb.packed.plain import write_plain
 from gossamer.rdb.packed.sanitize import checked_count
 from gossamer.rdb.value_type import Form, ValueType, in_batches
+
+FIRST_NODES_BYTES: Final = 1 << 20  # of a long list, from which a dictionary may be trained
 
 
 def read_list(source: Input, value_type: i64, limits: Limits) -> List:
@@ -83,8 +86,19 @@ def _read_quicklist_2(source: Input, limits: Limits) -> List:
             raise source.fail_at("List has a plain node with an empty element", offset)
         if quicklist is None:
             quicklist = Quicklist(limits)
+        before: i64 = quicklist.nodes_bytes
         quicklist.add_last_node(packed_node(data) if container == QUICKLIST_NODE_PACKED else raw_node(data))
+        if limits.compressor is not None and before < FIRST_NODES_BYTES <= quicklist.nodes_bytes:
+            _offer_first_nodes(quicklist, rest, limits.compressor)
     return List.from_loaded(Quicklist(limits) if quicklist is None else quicklist)
+
+
+def _offer_first_nodes(quicklist: Quicklist, nodes_left: i64, compressor: NodeCompressor) -> None:
+    """Training takes as long as loading 4 MB, so it is only for a list that is much longer than its first nodes."""
+    times: i64 = nodes_left // quicklist.node_count()
+    if times >= 4 and compressor.wants_first_nodes(times * FIRST_NODES_BYTES):
+        nodes = quicklist.nodes[quicklist.first :]
+        compressor.train_on([node.content() for node in nodes if node.size < FIRST_NODES_BYTES])
 
 
 def list_type(version: i64) -> i64:
