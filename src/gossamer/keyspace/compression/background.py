@@ -148,7 +148,7 @@ class Compression:
         if current.is_running:
             freed: i64 = current.step()
             compressor.trial_bytes = max(compressor.trial_bytes - freed, i64(0))  # a saving hides no growth
-            if not current.is_running and compressor.dictionaries is not None:
+            if compressor.dictionaries is not None and not self.is_converting():
                 compressor.dictionaries.free_unused()
         elif compressor.wants_trial:
             self.start_trial()
