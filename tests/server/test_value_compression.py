@@ -30,10 +30,10 @@ def writes():
     ]
 
 
-def send(server, requests):
+def send(server, requests, pipeline=200):
     with server.client() as client:
-        for at in range(0, len(requests), 200):
-            batch = requests[at : at + 200]
+        for at in range(0, len(requests), pipeline):
+            batch = requests[at : at + pipeline]
             client.send_raw(b"".join(batch))
             errors = [reply.raw for reply in [client.read() for _ in batch] if reply.is_error]
             assert errors == [], at
@@ -121,6 +121,21 @@ def test_databases_with_different_values_need_no_more_memory_after_a_restart_or_
         server.terminate()
         server.start()
         check(server)
+
+
+def test_databases_that_are_written_one_after_the_other_fit_where_their_data_does():
+    def requests(kind):
+        return [encode(("SELECT", kind)), *(encode(("SET", n, record_of_kind(kind, n))) for n in range(1000))]
+
+    batches = [requests(kind) for kind in range(12)]
+    settings = [*SETTINGS, "--maxmemory-policy", "allkeys-lru", "--maxmemory", "0"]
+    with ServerProcess("gossamer", settings) as server:
+        send(server, [request for batch in batches for request in batch])
+        limit = settled_bytes(server) * 10 // 9
+        assert server.value("FLUSHALL") == server.value("CONFIG", "SET", "maxmemory", limit) == b"OK"
+        send(server, [request for batch in batches for request in batch], 20)
+        assert settled_bytes(server) < limit
+        assert [line.split(",")[0] for line in server.info("keyspace").values()] == ["keys=1000"] * 12
 
 
 def test_a_long_list_gets_a_dictionary_while_it_loads():

@@ -259,7 +259,7 @@ class Compression:
             return True
         compressor.is_loading = True
         self.ceiling_bytes = NEVER
-        compressor.wants_trial = False
+        compressor.wants_trial = self.is_routine = False
         limit: i64 = self.keyspace.state.limits.maxmemory_bytes
         excess: i64 = self.data_bytes() - limit if limit > 0 else i64(0)
         self.start_due_trial(SHORT_GROWTH_SHARE if excess > 0 else CHANGED_SHARE)
@@ -276,7 +276,7 @@ class Compression:
 
         Returns the size that is then to be compared with `maxmemory`. While work remains, an excess is tolerated: 1/32
         of `maxmemory` above the lowest size since the last load or change of a setting. Beyond that, the write does
-        the work itself. A routine conversion is left to the background, as it would slow down a full cache for good.
+        the work itself. A routine conversion is left to the background, as it would keep slowing down a full cache.
         """
         compressor = self.compressor
         limit: i64 = self.keyspace.state.limits.maxmemory_bytes
@@ -289,16 +289,13 @@ class Compression:
             self.ceiling_bytes = NEVER
         self.ceiling_bytes = min(self.ceiling_bytes, max(used_bytes, limit) + limit // RESERVED_SHARE)
         while self.has_spare_waiting(is_last_resort):
-            freed: i64 = self.end_wait(NEVER)
+            freed: i64 = self.end_wait(NEVER)  # -1 if they are in a data set that is still loading
             used_bytes -= max(freed, i64(0))
-            if (
-                freed < 0 or used_bytes <= self.ceiling_bytes
-            ):  # -1: they are in a data set that is still loading
+            if freed < 0 or used_bytes <= self.ceiling_bytes:
                 break
         self.start_due_trial(SHORT_GROWTH_SHARE)
         if used_bytes > self.ceiling_bytes and self.is_converting() and not self.is_routine:
             used_bytes -= self.hurry(used_bytes - self.ceiling_bytes)
-            self.start_due_trial(SHORT_GROWTH_SHARE)
         if used_bytes <= limit or not (self.has_spare_waiting(is_last_resort) or self.is_converting()):
             return used_bytes
         return max(used_bytes - (self.ceiling_bytes - limit), limit)
@@ -317,6 +314,7 @@ class Compression:
                 self.continue_trial(True)
             elif max(before - self.data_bytes(), i64(0)) + current.visited_bytes // GAIN_SHARE < wanted_bytes:
                 self.continue_pass()
+                self.start_due_trial(SHORT_GROWTH_SHARE)  # for what was written during a pass that has ended
             else:
                 break
         freed: i64 = before - self.data_bytes()
