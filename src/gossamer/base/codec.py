@@ -9,13 +9,6 @@ from mypy_extensions import i64
 class Codec:
     """One way to compress, such as zstd with one dictionary. Whoever keeps a frame also keeps its codec."""
 
-    def __init__(self) -> None:
-        # What a pass over the data has learned about the codec (keyspace/compression/passes.py).
-        self.served_bytes: i64 = 0  # the uncompressed size of the values that still have it
-        self.tried_bytes: i64 = 0  # the size of its frames that were compressed again with the current codec
-        self.gained_bytes: i64 = 0  # by how much those shrank
-        self.is_retired: bool = False  # it serves too few values to be worth its memory
-
     def compress(self, data: bytes) -> bytes | None:
         """The frame, or None if the codec finds nothing to save."""
         raise NotImplementedError
@@ -33,6 +26,16 @@ class NodeCompressor:
 
     def compress(self, data: bytes) -> bytes | None:
         """The frame, or None if the data is to stay as it is."""
+        raise NotImplementedError
+
+    def wants_first_nodes(self, list_bytes: i64) -> bool:
+        """Whether a list of about this size, which is being loaded, should get a dictionary from train_on().
+
+        It is not stored before its last node has been read, so no sample of the stored values can include it in time.
+        """
+        raise NotImplementedError
+
+    def train_on(self, nodes: list[bytes]) -> None:
         raise NotImplementedError
 
     def read_node(self, node: object, codec: Codec, frame: bytes, size: i64) -> bytes:

@@ -38,6 +38,9 @@ class ReadCache:
         self.used_bytes: i64 = 0
         self.limit_bytes: i64 = 0
         self.large_limit_bytes: i64 = 0  # large values are admitted up to here
+        self.parts_limit_bytes: i64 = (
+            0  # and those that are read in parts, which cost most beside their reply
+        )
         self.seen: vec[i32] = vec[i32]([0] * SEEN_SLOTS)  # a part of the hash of recently read keys
         self.elapsed_ms: i64 = 0
         self.last: Copy = Copy(None, None, b"")  # a command may read its value several times
@@ -50,19 +53,22 @@ class ReadCache:
         last = self.last
         return last.data if last.owner is owner and last.key == key else None
 
-    def offer(self, key: object, owner: object, hashed: i64, data: bytes) -> None:
+    def offer(self, key: object, owner: object, hashed: i64, data: bytes, is_read_in_parts: bool) -> None:
         """Record a value that get() has missed."""
         last = self.last
         last.key = key
         last.owner = owner
         last.data = data
-        slot: i64 = hashed & (SEEN_SLOTS - 1)
-        tag: i64 = ((hashed >> 14) + self.elapsed_ms // PERIOD_MS) & 0x3FFFFFFF
+        period: i64 = self.elapsed_ms // PERIOD_MS
+        # Two keys that share a slot keep each other out, so they get different ones in the next period.
+        slot: i64 = ((hashed & 0xFFFF) + (hashed >> 14 & 0xFFFF) * period) & (SEEN_SLOTS - 1)
+        tag: i64 = ((hashed >> 14) + period) & 0x3FFFFFFF
         if i64(self.seen[slot]) != tag:
             self.seen[slot] = i32(tag)
             return
         size: i64 = i64(len(data)) + COPY_BYTES
-        if self.used_bytes + size <= (self.large_limit_bytes if size >= LARGE_BYTES else self.limit_bytes):
+        limit: i64 = self.large_limit_bytes if size >= LARGE_BYTES else self.limit_bytes
+        if self.used_bytes + size <= (self.parts_limit_bytes if is_read_in_parts else limit):
             self.drop(key)
             copy = Copy(key, owner, data)
             self.copies[key] = copy
@@ -100,7 +106,7 @@ class ReadCache:
             if self.position >= len(ring):
                 self.position = 0
             copy = ring[self.position]
-            if copy.is_used and copy.owner is not None and self.used_bytes <= self.large_limit_bytes:
+            if copy.is_used and copy.owner is not None and self.used_bytes <= self.parts_limit_bytes:
                 copy.is_used = False
                 self.position += 1
                 continue
