@@ -24,13 +24,14 @@ from gossamer.replication.failover import IN_PROGRESS
 from gossamer.replication.group.clones import cloned_position, has_better_clone
 from gossamer.replication.group.confirmation import UNCONFIRMED, process_of
 from gossamer.replication.group.elector import Elector, ElectorBackend
-from gossamer.replication.group.heartbeat import (, STARTING
+from gossamer.replication.group.heartbeat import (
     COPIED_DATA,
     LEADING,
     NO_DATA,
     OWN_DATA,
     SEEKING,
     STANDING,
+    STARTING,
 )
 from gossamer.replication.group.hooks import GroupHooks
 from gossamer.replication.group.identity import IDENTITY_OPTION, WRONG_GROUP
