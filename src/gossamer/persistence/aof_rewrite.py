@@ -127,9 +127,8 @@ class Rewrites:
         self.scheduled: bool = False
         # Set by a quorum member: whether it or another member may still need the writes in these files.
         self.are_files_needed: Callable[[], bool] | None = None
-        self.kept_until_bytes: i64 = (
-            0  # the size up to which a due rewrite waits for that; 0 before one is due
-        )
+        # The size up to which a due rewrite waits for that; 0 before one is due.
+        self.kept_until_bytes: i64 = 0
         self.postponements: i64 = 0  # since a rewrite last ended
         self.base_is_rdb: bool = True
         self.since_s: i64 = -1

@@ -6,7 +6,8 @@ With the edits, a member that has restarted can still send the stream, whose off
     0+61 =KjENCiQ0DQpQSU5HDQo= -2000 61+35
     copy 61 bytes from the start; these bytes, in Base64; a message of 2,000 bytes; copy 35 bytes from byte 61
 
-Pub/Sub messages stay out of the AOF. Each becomes a PING of the same length, which has no effect either on the data.
+Pub/Sub messages stay out of the AOF. Each becomes a PING of the same length, which does not change the data either.
+The few that are as long as no PING are stored.
 
 Invariant: whatever the two texts are, `apply_edits` gives a stream with the same commands at the same offsets, apart
 from those messages. How well the texts match affects only the length of the edits.
@@ -27,7 +28,8 @@ _PING_HEAD: Final = b"*2\r\n$4\r\nPING\r\n$"
 def edits_between(commands: bytes, stream: bytes) -> bytes:
     if not stream:
         return b""
-    found: i64 = commands.find(stream)
+    # The usual case. find() alone would take several times as long for it.
+    found: i64 = i64(0) if commands.startswith(stream) else i64(commands.find(stream))
     if found >= 0:
         return b"%d+%d" % (found, len(stream))
     words: list[bytes] = []

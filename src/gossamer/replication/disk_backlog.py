@@ -124,9 +124,7 @@ class DiskBacklog:
         needed: i64 = self.replicas.needed()
         if self.is_active or backlog.end - needed >= self.sizes.memory_bytes:
             needed = self.spill(backlog)
-        if (
-            self.replicas.quorum.is_on()
-        ):  # this iteration's batch of the AOF is written afterwards, and describes it
+        if self.replicas.quorum.is_on():  # the AOF's next batch is compared with this iteration's stream
             needed = min(needed, self.seen_end + 1)
         self.seen_end = backlog.end
         backlog.trim(needed)

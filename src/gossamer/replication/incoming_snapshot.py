@@ -145,9 +145,7 @@ class IncomingSnapshot(LinkBackend):
     def connect(self, host: bytes, port: i64) -> None:
         if self.environment.is_ending():
             return
-        if (
-            self.persistence.loading is not None
-        ):  # a quorum member loads its log again, and connects afterwards
+        if self.persistence.loading is not None:  # a quorum member loads its log again, and connects then
             self.link.enter(CONNECT)
             return
         try:

@@ -115,12 +115,10 @@ class PrimaryLink:
         self.last_received_us: i64 = 0  # when bytes last arrived, or the state was entered
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # this server has the primary's data, at least up to the loss of the link
-        self.has_synchronized: bool = (
-            False  # with any primary, since the start or since its data was discarded
-        )
-        self.has_new_priority: bool = (
-            False  # an operator has changed `replica-priority` since the last attempt
-        )
+        # With any primary, since the start or since its data was discarded.
+        self.has_synchronized: bool = False
+        # An operator has changed `replica-priority` since the last attempt.
+        self.has_new_priority: bool = False
         self.is_wrong_node: bool = False  # the handshake found another cluster node ID than expected
         self.requests_failover: bool = False  # PSYNC ... FAILOVER
         # Called with whether PSYNC ... FAILOVER was accepted.
@@ -786,8 +784,7 @@ class PrimaryLink:
             info_fields[b"slave_priority"] = 0
             info_fields[b"replica_priority_once_synced"] = config.settings.replica_priority
             # With 0, Sentinels would ask only every ten seconds, and keep this priority for as long.
-            info_fields[b"master_link_down_since_seconds"] = max(
-                1, (now_us - self.down_since_us) // 1_000_000
-            )
+            down_s: i64 = (now_us - self.down_since_us) // 1_000_000
+            info_fields[b"master_link_down_since_seconds"] = max(down_s, 1)
         self.guard.add_info_fields(info_fields, up)
         self.health.add_info_fields(info_fields)

@@ -48,9 +48,8 @@ class Compressor(NodeCompressor):
         self.is_on: bool = False  # `value-compression`
         self.includes_ends: bool = False  # the end nodes of a list are compressed when its writes pause
         self.is_loading: bool = False
-        self.is_eager: bool = (
-            False  # for tests: compress every value at once, even if it grows, and train often
-        )
+        # For tests: compress every value at once, even if it grows, and train often.
+        self.is_eager: bool = False
         self.dictionaries: Dictionaries | None = None
         self.wants_pass: bool = False  # stored values may gain from the current codec
         self.wants_trial: bool = False  # they may gain from a new dictionary

@@ -18,9 +18,8 @@ DICTIONARY_BYTES: Final = 320 << 10  # with the library's tables and a context f
 DICTIONARIES_MAX: Final = 128  # a load, or a snapshot, keeps the earlier ones in use; an entry can name 256
 SAMPLES_MIN: Final = 16  # the library refuses to train on a few
 TESTED_SHARE: Final = 4  # one in this many samples is kept from the training, for the comparison
-GAIN_SHARE: Final = (
-    32  # a new dictionary must save 1/32. Two that are trained on the same values differ by less.
-)
+# A new dictionary must save 1/32. Two that are trained on the same values differ by less.
+GAIN_SHARE: Final = 32
 
 
 @final

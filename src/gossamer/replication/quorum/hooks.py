@@ -8,9 +8,8 @@ from mypy_extensions import i64
 from gossamer.replication.replica import Replica
 
 EVERYTHING: Final = i64(0x7FFFFFFFFFFFFFFF)
-DIVERGED: Final = (
-    b"DIVERGED "  # and a log position: the reply to PSYNC that asks a member to cut its log there
-)
+# And a log position: the reply to PSYNC that asks a member to cut its log there.
+DIVERGED: Final = b"DIVERGED "
 
 
 class QuorumHooks:

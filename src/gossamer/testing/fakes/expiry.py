@@ -17,9 +17,8 @@ class PromptExpiry:
     """Runs before each iteration of a fake server's event loop."""
 
     def __init__(self) -> None:
-        self.checked_ms = (
-            0  # no command sets an expire time in the current millisecond, so one check suffices
-        )
+        # No command sets an expire time in the current millisecond, so one check suffices.
+        self.checked_ms = 0
 
     def before_iteration(self, instance: Instance) -> None:
         clock = instance.runtime.clock
