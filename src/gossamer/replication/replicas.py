@@ -290,9 +290,7 @@ class Replicas(ReplicationBackend):
         self.engine.statistics.sync_partial += 1
         replica.position = offset
         replica.read_log = read_log
-        replica.is_far_behind = (
-            offset < backlog.first
-        )  # until lag_limits.py has looked, at the iteration's end
+        replica.is_far_behind = offset < backlog.first  # until lag_limits.py has looked
         answer = b"+CONTINUE"
         if replica.supports_psync2:
             answer += b" " + stream.replication_id

@@ -27,7 +27,7 @@ SLICE_MAX_US: Final = 4000
 HURRIED_MAX_BYTES: Final = 4 << 20  # of a pass, for one write or one step of loading: up to 100 ms
 CHANGED_SHARE: Final = 4  # a trial is due when the data has grown, or was replaced, by 1/4
 SHORT_GROWTH_SHARE: Final = 16  # or has grown by 1/16, if memory is short
-# Between trials without growth. After this time, an empty server drops its dictionary.
+# The time between trials without growth. After as long, an empty server drops its dictionary.
 REST_MS: Final = 10_000
 CACHE_MIN_BYTES: Final = 4 << 20
 CACHE_SHARE: Final = 32  # of the used memory

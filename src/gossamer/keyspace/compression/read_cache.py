@@ -38,7 +38,7 @@ class ReadCache:
         self.used_bytes: i64 = 0
         self.limit_bytes: i64 = 0
         self.large_limit_bytes: i64 = 0  # large values are admitted up to here
-        # And those that are read in parts, which cost most beside their reply.
+        # The limit for values that are read in parts, which cost most beside their reply.
         self.parts_limit_bytes: i64 = 0
         self.seen: vec[i32] = vec[i32]([0] * SEEN_SLOTS)  # a part of the hash of recently read keys
         self.elapsed_ms: i64 = 0

@@ -8,7 +8,7 @@ from mypy_extensions import i64
 from gossamer.replication.replica import Replica
 
 EVERYTHING: Final = i64(0x7FFFFFFFFFFFFFFF)
-# And a log position: the reply to PSYNC that asks a member to cut its log there.
+# With a log position, the reply to PSYNC that asks a member to cut its log there.
 DIVERGED: Final = b"DIVERGED "
 
 
