@@ -28,7 +28,9 @@ class StringBuffer(Value):
         super().__init__()
         self.data: bytearray = bytearray(content)
         self.size: i64 = len(content)  # compiled code needs a call for the length of a bytearray
-        self.room: i64 = 0  # what append() has reserved
+        # What append() has reserved. A long string that was loaded first grows by a bytearray's own eighth, or one
+        # APPEND to each would need more memory than they had before the restart.
+        self.room: i64 = self.size * 9 // 8 if self.size >= BUFFER_MIN_BYTES else i64(0)
 
     def type_name(self) -> bytes:
         return b"string"

@@ -113,6 +113,17 @@ def test_a_large_string_that_is_changed_in_place_stays_uncompressed_until_it_is_
     server.check_totals()
 
 
+def test_a_log_that_was_loaded_takes_no_more_memory_after_an_append_than_when_it_was_built():
+    server = Compressing()
+    for _ in range(270):
+        server.do("APPEND", "built", b"a line of a log\n" * 6)
+    server.do("SET", "whole", b"a line of a log\n" * 6 * 269)
+    server.wait_ms(1200)
+    assert server.is_compressed("whole")
+    server.do("APPEND", "whole", b"a line of a log\n" * 6)
+    assert server.do("MEMORY", "USAGE", "whole") <= server.do("MEMORY", "USAGE", "built")
+
+
 def test_two_values_whose_hashes_collide_are_both_cached():
     cache = ReadCache()
     cache.limit_bytes = cache.parts_limit_bytes = 1 << 20

@@ -23,6 +23,9 @@ from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 
 SAMPLES_BYTES: Final = 1 << 20  # less data than this would not repay the memory of a dictionary
+# A dictionary that may last gets this much. With 1 MiB, the size of pages from two dozen templates varies by a fifth
+# between trainings. A load trains often, and is followed by another trial, so it takes the smaller sample.
+LASTING_SAMPLES_BYTES: Final = 4 << 20
 SAMPLE_MAX_BYTES: Final = 8 << 10
 SAMPLED_VALUE_MAX_BYTES: Final = 64 << 10  # a longer value gains little from a dictionary
 DRAWS_MAX: Final = 1 << 16  # most keys may be too short to compress
@@ -56,7 +59,8 @@ class Sampler:
             self.ends.append(self.population)
 
     def is_done(self) -> bool:
-        return self.sampled_bytes >= SAMPLES_BYTES or self.draws >= min(self.population, i64(DRAWS_MAX))
+        wanted_bytes: i64 = i64(SAMPLES_BYTES if self.compressor.is_loading else LASTING_SAMPLES_BYTES)
+        return self.sampled_bytes >= wanted_bytes or self.draws >= min(self.population, i64(DRAWS_MAX))
 
     def has_found_enough(self, samples: list[bytes]) -> bool:
         """Whether the data is large enough for a dictionary, judging by the draws."""
