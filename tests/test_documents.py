@@ -195,11 +195,12 @@ def test_each_row_of_the_speed_table_was_measured_with_the_release_and_processor
     section = (
         (ROOT / "README.md").read_text(encoding="utf-8").split("## Speed and memory")[1].split("\n## ")[0]
     )
-    ((release, processor),) = re.findall(r"(Gossamer [\d.]+\d), compiled, on a two-core (.*?)\. ", section)
+    named = re.findall(r"(Gossamer [\d.]+\d), compiled, on a two-core (.*?)\.\s", section)
     runs = re.findall(r"<!-- bench:\w+ -->\n(.*)\n((?s:.*?))<!-- /bench", MANUAL["benchmarks.md"])
     measured = [
         figures_of_a_run(head, tables)
         for head, tables in runs
+        for release, processor in named
         if f"{release} (compiled" in head and f"; {processor}, 2 cores" in head
     ]
     results = [line.split("|")[2] for line in section.splitlines() if line.startswith("| ")][1:]

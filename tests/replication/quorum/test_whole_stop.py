@@ -195,6 +195,20 @@ def test_a_log_that_was_damaged_after_the_start_sends_no_wrong_byte():
     assert shard.counts["full syncs"] == 1
 
 
+def test_a_new_replication_id_within_a_term_forces_a_full_sync_and_no_cut():
+    shard = formed()
+    a, _, c = shard.members
+    stop_with_a_member_behind(shard)
+    for node in shard.members:
+        node.start()
+    assert_equal_data(shard, a)
+    c.stop()
+    a.server.replication.replicas.stream.change_id(b"f" * 40)
+    c.start()
+    shard.wait(3000)
+    assert (shard.counts["full syncs"], shard.counts["logs cut"]) == (1, 0)
+
+
 def test_a_member_that_the_leader_needs_for_its_majority_gets_a_full_sync_instead_of_a_cut():
     shard = formed()
     a, b, c = shard.members

@@ -32,8 +32,13 @@ class CatchingUp:
         return end is not None and end.term == theirs.term and theirs.offset <= end.offset
 
     def term_end(self, theirs: LogPosition) -> LogPosition | None:
-        """Where the last term of another log ends in this one, or else the term before it."""
+        """Where the last term of another log ends in this one, or else the term before it.
+
+        None for the term that this node leads. There it relies on its replication ID, whose change forces full syncs.
+        """
         mine = self.node.position()
+        if self.node.state == LEADER and theirs.term >= mine.term:
+            return None
         if theirs.group and theirs.group == mine.group:
             for end in reversed([*self.term_ends, mine]):
                 if end.group == theirs.group and end.term <= theirs.term:
