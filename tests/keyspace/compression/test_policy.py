@@ -141,8 +141,9 @@ def test_large_text_that_is_read_in_parts_is_cached_in_all_free_memory_and_its_s
     server.fill("text", lambda number: text, count)
     server.wait_ms(1200)
     used = server.used()
-    for _ in range(3):
-        for number in range(count):
+    for _ in range(6):  # keys whose hashes collide are admitted only in a later period
+        server.wait_ms(1000)
+        for number in [*range(count)] * 2:
             assert server.do("GETRANGE", f"text:{number}", 5000, 5009) == text[5000:5010]
     assert len(server.compressor.cache.copies) == count and server.used() == used
     server.wait_ms(20_000)
@@ -205,6 +206,7 @@ def test_a_value_that_is_read_often_is_decompressed_from_the_cache_until_the_rea
     server.wait_ms(1200)
     cache, used = server.compressor.cache, server.used()
     assert server.holds("order", order, 50) and cache.used_bytes == 0  # one scan
+    assert server.holds("order", order, 2)  # another key of the scan may have taken their slots
     for _ in range(10):
         assert server.holds("order", order, 2)
         server.wait_ms(500)
