@@ -237,9 +237,10 @@ fuzz-search: setup $(STAMPS)/test-tools ## a million damaged search queries; INP
 fuzz-json: setup $(STAMPS)/test-tools ## a million damaged JSON documents and paths; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.json_fuzz --inputs $(INPUTS) $(ARGS)
 
-fuzz-c: $(STAMPS)/libraries $(STAMPS)/test-tools ## the Lua codecs and vector kernels beside their definitions, under AddressSanitizer; RUNS=... SEED=...
+fuzz-c: $(STAMPS)/libraries $(STAMPS)/test-tools ## the Lua codecs, vector kernels and socket calls beside their definitions, under AddressSanitizer; RUNS=... SEED=...
 	@echo "seed $(SEED)"; FUZZ_ROUNDS=$(or $(RUNS),100000) FUZZ_SEED=$(SEED) PYTHON=$(BIN)/python tools/asan --without-mypyc -q \
-		tests/engine/test_lua_codecs.py tests/engine/test_lua_bridge.py tests/base/test_simd.py $(ARGS)
+		tests/engine/test_lua_codecs.py tests/engine/test_lua_bridge.py tests/base/test_simd.py \
+		tests/server/test_socket_calls.py $(ARGS)
 
 packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)

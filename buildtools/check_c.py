@@ -9,7 +9,7 @@ from pathlib import Path
 
 from mypyc.build import include_dir
 
-from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SIMD, source_of
+from buildtools.sources import C_MODULES, INTRINSICS, ROOT, SIMD, source_of
 from buildtools.toolchain import compiler_command, reason_not_to_compile, run
 
 # Some warnings need the optimizer. An inline function that nothing calls would never reach it.
@@ -32,7 +32,8 @@ def main() -> None:
     intrinsics = source_of(INTRINSICS).with_suffix(".h")
     check(intrinsics, "-include", "CPy.h", "-Dalways_inline=unused")
     check(source_of(SIMD).with_suffix(".h"), "-include", "CPy.h", "-include", str(intrinsics))
-    check(source_of(LUA_BRIDGE).with_suffix(".c"))
+    for module in C_MODULES:
+        check(source_of(module).with_suffix(".c"))
     check(ROOT / "tools" / "asan_python.c", '-DREPORTS=""')
 
 

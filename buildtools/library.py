@@ -1,4 +1,4 @@
-"""Compiles and links: one shared library with all hot modules, a small loader for each, and the Lua bridge.
+"""Compiles and links: one shared library with all hot modules, a small loader for each, and the C modules.
 
 Owns the compiler's flags and the keys of the cache. No key contains the path of the source tree.
 """
@@ -18,7 +18,7 @@ from buildtools.cache import Cache, code_digest, digest
 from buildtools.inputs import collect_inputs
 from buildtools.progress import CompilationEstimate, TranslationEstimate, print_line, reporting
 from buildtools.rewriting import without_reply_tracebacks
-from buildtools.sources import INTRINSICS, LUA_BRIDGE, ROOT, SIMD, SOURCES, modules_named, source_of
+from buildtools.sources import C_MODULES, INTRINSICS, ROOT, SIMD, SOURCES, modules_named, source_of
 from buildtools.toolchain import CORES, Toolchain, run
 from buildtools.translation import GROUP, LIBRARY, Translation, translate, translation_key
 from buildtools.units import Unit, make_units
@@ -36,7 +36,7 @@ ARITHMETIC_FLAGS = ["-ffp-contract=off", "-fsigned-char"]
 # FAST_MODULES get -O3 and link-time optimization, as a command crosses ten modules. With -O2 and no inlining across
 # modules, GET, SET and INCR need about 3 % more instructions, LPUSH and ZADD under 1 %, LRANGE 16 %. The other modules,
 # which are most of the code, get -Og.
-FAST_LEVEL, OTHER_LEVEL, BRIDGE_LEVEL = "-O3", "-Og", "-O2"
+FAST_LEVEL, OTHER_LEVEL, C_MODULE_LEVEL = "-O3", "-Og", "-O2"
 # GCC can write the result of link-time optimization to an object file, which is reused until a fast module changes.
 PARTIAL_LINK_FLAGS = ["-r", "-nostdlib", "-flinker-output=nolto-rel"]
 # Intel's processors from Skylake to Cascade Lake cannot cache a jump that crosses or ends on a 32-byte boundary, and
@@ -45,9 +45,9 @@ JUMP_ALIGNMENT_FLAG = "-Wa,-mbranches-within-32B-boundaries"
 LINKER_VARIABLES = ("LIBRARY_PATH", "LD_RUN_PATH", "MACOSX_DEPLOYMENT_TARGET", "SDKROOT")
 
 
-def bridge_sources() -> dict[str, str]:
-    """The text of the C file and then of each header, by file name."""
-    source = source_of(LUA_BRIDGE).with_suffix(".c")
+def c_sources(module: str) -> dict[str, str]:
+    """The text of a C module's file and then of each header beside it, by file name."""
+    source = source_of(module).with_suffix(".c")
     paths = [source, *sorted(source.parent.glob("*.h"))]
     return {path.name: path.read_text(encoding="utf-8") for path in paths}
 
@@ -66,7 +66,7 @@ class CompiledModules:
         self.object_dir = work / "objects"
         self.output_dir = work / "modules"
         # Read once: an edit during the build must not be cached under the key of the text before it.
-        self.bridge = bridge_sources()
+        self.c_modules = {module: c_sources(module) for module in C_MODULES}
         self.intrinsics = source_of(INTRINSICS).with_suffix(".h").read_text(encoding="utf-8")
         self.simd = source_of(SIMD).with_suffix(".h").read_text(encoding="utf-8")
         self.added_flags = shlex.split(os.environ.get("GOSSAMER_CFLAGS", ""))
@@ -116,7 +116,8 @@ class CompiledModules:
         flags = [*self.python_flags, self.level(FAST_LEVEL), *self.link_time_flags, *self.added_flags]
         key = self.key(
             [*self.toolchain.linker, *flags],
-            *(translated, self.intrinsics, self.simd, digest(*self.bridge.values()), *sorted(fast)),
+            *(translated, self.intrinsics, self.simd, *sorted(fast)),
+            *(digest(*texts.values()) for texts in self.c_modules.values()),
             *(self.toolchain.suffix, *(os.environ.get(name, "") for name in LINKER_VARIABLES)),
             code_digest("library.py", "units.py", "rewriting.py"),
         )
@@ -163,7 +164,7 @@ class CompiledModules:
                 other_jobs = [pool.submit(compile_unit, unit) for unit in units if not unit.fast]
                 packages = sorted({module.rpartition(".")[0] for module in loaders})
                 small_jobs = [pool.submit(self.build_loaders, package, loaders) for package in packages]
-                small_jobs.append(pool.submit(self.build_bridge))
+                small_jobs += [pool.submit(self.build_c_module, module) for module in C_MODULES]
                 objects = [*optimized.result(), *(job.result() for job in other_jobs)]
                 self.link(objects, LIBRARY, self.link_time_flags)
                 for job in small_jobs:
@@ -212,16 +213,17 @@ class CompiledModules:
         for module in members[1:]:
             shutil.copyfile(first, self.output_path(module))
 
-    def build_bridge(self) -> None:
-        source, *headers = self.bridge
+    def build_c_module(self, module: str) -> None:
+        texts = self.c_modules[module]
+        source, *headers = texts
         self.object_dir.mkdir(parents=True, exist_ok=True)
         for name in headers:
-            (self.object_dir / name).write_text(self.bridge[name], encoding="utf-8")
-        flags = [self.level(BRIDGE_LEVEL)]
-        target = self.compile(Path(source).stem, self.bridge[source], flags, digest(*self.bridge.values()))
+            (self.object_dir / name).write_text(texts[name], encoding="utf-8")
+        flags = [self.level(C_MODULE_LEVEL)]
+        target = self.compile(Path(source).stem, texts[source], flags, digest(*texts.values()))
         # Before glibc 2.34, the functions for timers, libraries and threads are in libraries of their own.
         libraries = ["-Wl,--no-as-needed", "-lrt", "-ldl", "-lpthread"]
-        self.link([target], LUA_BRIDGE, libraries if self.toolchain.system == "linux" else [])
+        self.link([target], module, libraries if self.toolchain.system == "linux" else [])
 
     def output_path(self, module: str) -> Path:
         target = self.output_dir.joinpath(*module.split("."))

@@ -9,6 +9,8 @@ HOT_MODULES_FILE = SOURCES / "gossamer" / "base" / "build.py"
 INTRINSICS = "gossamer.base.intrinsics"
 SIMD = "gossamer.base.simd"
 LUA_BRIDGE = "gossamer.engine.scripts.lua_bridge"
+SOCKET_CALLS = "gossamer.server.network.socket_calls"
+C_MODULES = (LUA_BRIDGE, SOCKET_CALLS)  # extension modules that are written in C
 
 
 def listed_names(name: str) -> tuple[str, ...]:

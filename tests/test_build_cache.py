@@ -127,6 +127,7 @@ def test_an_edit_during_a_build_is_not_cached_under_the_key_of_the_earlier_text(
     texts = {
         "lua_bridge.c": '#include "lua_api.h"\n',
         "lua_api.h": "int n;\n",
+        "socket_calls.c": "",
         "intrinsics.h": "",
         "simd.h": "",
     }
@@ -135,5 +136,5 @@ def test_an_edit_during_a_build_is_not_cached_under_the_key_of_the_earlier_text(
     build = CompiledModules([], work=tmp_path / "work", quick=True)
     for name in texts:
         (tmp_path / name).write_text("#error edited\n")
-    build.build_bridge()
+    build.build_c_module(library.C_MODULES[0])
     assert build.compiled_files == ["lua_bridge"]

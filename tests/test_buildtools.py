@@ -247,9 +247,14 @@ with gossamer.Server() as server:
     assert done.stdout == "interpreted 1\n" and "running interpreted" in done.stderr, done.stderr
 
 
-def test_c_stays_within_its_three_purposes():
+def test_c_stays_within_its_four_purposes():
     sources = set(SOURCES.rglob("*.[ch]"))
-    places = ("base/intrinsics.h", "base/simd.h", "engine/scripts/lua_*.[ch]")
+    places = (
+        "base/intrinsics.h",
+        "base/simd.h",
+        "engine/scripts/lua_*.[ch]",
+        "server/network/socket_calls.c",
+    )
     assert sources == {path for place in places for path in SOURCES.glob(f"gossamer/{place}")}
 
 

@@ -55,7 +55,7 @@ def test_letter_case_is_not_compiled() -> None:
 
 def test_the_source_tree_has_no_compiled_module() -> None:
     found = [path for path in SOURCES.rglob("*") if path.suffix in (".so", ".c", ".pyd")]
-    assert [path for path in found if path.name != "lua_bridge.c"] == []  # the one that is written by hand
+    assert sorted(path.name for path in found) == ["lua_bridge.c", "socket_calls.c"]  # written by hand
 
 
 @cache

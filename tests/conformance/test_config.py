@@ -47,6 +47,7 @@ OURS = {
     "heap-management",
     "value-compression",
     "debug-compress-at-once",
+    "io-threads-always-active",
     "search-split-lines",
     "durability",
     "quorum-timeout",

@@ -51,6 +51,8 @@ CURRENT_PEERS = {
     "valkey:9.1": "valkey-server-9",
 }
 
+EVERY_BATCH_SHARED = ("--io-threads", "3", "--io-threads-always-active", "yes")
+
 
 class ServerAbsent(Exception):
     """The server's program is not installed; conftest.py turns this into a skip with its name."""
@@ -205,6 +207,8 @@ class ServerProcess:
         fixed = ["--port", str(self.port), "--dir", str(self.directory)]
         if "--save" not in self.arguments:
             fixed += ["--save", ""]
+        if self.kind == "gossamer" and os.environ.get("GOSSAMER_TEST_IO_THREADS") == "1":
+            fixed += EVERY_BATCH_SHARED
         return [*program_of(self.kind), *fixed, *self.arguments]
 
     def start(self) -> None:

@@ -302,6 +302,7 @@ FAST_MODULES: Final = (
     "gossamer.server.info",
     "gossamer.server.loop",
     "gossamer.server.network.closing",
+    "gossamer.server.network.io_threads",
     "gossamer.server.network.send_queue",
     "gossamer.server.network.outgoing",
     "gossamer.server.network.poller",

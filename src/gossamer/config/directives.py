@@ -438,6 +438,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     valkey(yes_no("lazyfree-lazy-user-flush", False), True),
     only(integer("io-threads", 1, 1, 128, IMMUTABLE), "!valkey_91"),
     only(integer("io-threads", 1, 1, 256), "valkey_91"),
+    yes_no("io-threads-always-active", False, HIDDEN),  # for tests: the threads make every call
     only(valkey(yes_no("io-threads-do-reads", False, IMMUTABLE), True), "!redis_88 !valkey_91"),
     only(integer("events-per-io-thread", 2, 0, INT_MAX), "valkey !valkey_91"),
     only(integer("prefetch-batch-max-size", 16, 0, 128), "valkey"),
@@ -605,7 +606,6 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     only(yes_no("json-legacy-rdb-depth-limit", False), "redis_812"),
     # Valkey 9.1.
     only(integer("cluster-message-gossip-perc", 10, 1, 100, HIDDEN), "valkey_91"),
-    only(yes_no("io-threads-always-active", False, HIDDEN), "valkey_91"),
     only(integer("min-io-threads-avoid-copy-reply", 7, 0, INT_MAX, HIDDEN), "valkey_91"),
     only(integer("min-string-size-avoid-copy-reply", 16384, 0, INT_MAX, HIDDEN), "valkey_91"),
     only(integer("min-string-size-avoid-copy-reply-threaded", 65536, 0, INT_MAX, HIDDEN), "valkey_91"),

@@ -98,6 +98,8 @@ class Settings:
         self.hide_user_data_from_log: bool = False
         self.durability: bytes = b""
         self.hz: int = 0
+        self.io_threads: int = 0
+        self.io_threads_always_active: bool = False
         self.latency_monitor_threshold: int = 0
         self.latency_tracking: bool = False
         self.lazyfree_lazy_user_flush: bool = False

@@ -31,6 +31,7 @@ from gossamer.engine.deferring.backlog import (
     Backlog,
 )
 from gossamer.engine.deferring.budgets import Budgets
+from gossamer.engine.deferring.write_batch import WriteBatch
 from gossamer.engine.server_flags import ServerFlags
 from gossamer.engine.waits.reasons import KEYS, POLL, RELAYED, Reason
 from gossamer.engine.waits.wait import ASKED, NO_WORDS, RUNNING, Wait
@@ -193,6 +194,7 @@ class LoopState:
         self.depth: i64 = 0  # nesting depth of EXEC and EVAL
         self.unit_unix_us: i64 = 0  # when the outermost EXEC or EVAL began
         self.pending: list[Client] = []  # clients to flush at the end of the iteration
+        self.write_batch: WriteBatch = WriteBatch()
         self.resumed: list[Client] = []  # unblocked clients whose buffered requests have yet to run
         self.work: list[Callable[[], bool]] = []  # each runs once per iteration, until it returns False
         self.is_behind: bool = False  # a budget has left work for the next iteration

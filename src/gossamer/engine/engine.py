@@ -477,26 +477,42 @@ class Engine(Resumer):
             self.backends.hooks.before_flush()
         if self.tracking.changed and self.resuming_iteration < 0:
             self.tracking.broadcast()
-        memory = self.client_memory
         pending = self.loop_state.pending
         if pending:
             self.loop_state.pending = []
-            for client in pending:
-                client.pending = False
-                try:
-                    if client.has_new_input:
-                        client.has_new_input = False
-                        client.transport.flush()
-                    else:
-                        client.transport.flush_or_defer()
-                except Exception as bug:
-                    self.survive("sending a reply", bug, client)
-                if memory.is_counting:
-                    memory.update(client)
+            if len(pending) >= self.loop_state.write_batch.least_calls:
+                self.flush_in_batches(pending)
+            else:
+                self.flush_clients(pending)
         if self.writes.has_clients():
             self.writes.send_share()
-        if memory.limit_bytes > 0:
-            memory.evict()
+        if self.client_memory.limit_bytes > 0:
+            self.client_memory.evict()
+
+    def flush_clients(self, clients: list[Client]) -> None:
+        memory = self.client_memory
+        for client in clients:
+            client.pending = False
+            try:
+                if client.has_new_input:
+                    client.has_new_input = False
+                    client.transport.flush()
+                else:
+                    client.transport.flush_or_defer()
+            except Exception as bug:
+                self.survive("sending a reply", bug, client)
+            if memory.is_counting:
+                memory.update(client)
+
+    def flush_in_batches(self, pending: list[Client]) -> None:
+        """A batch's writes have no order. Messages and invalidations must precede the replies to their causes."""
+        batch = self.loop_state.write_batch
+        receivers = [client for client in pending if not client.has_new_input]
+        requesters = [client for client in pending if client.has_new_input] if receivers else pending
+        for clients in (receivers, requesters):
+            batch.begin(len(clients))
+            self.flush_clients(clients)
+            batch.end()
 
     def survive(self, what: str, bug: Exception, client: Client | None) -> None:
         """Log an unexpected exception and close the client that triggered it; other clients are unaffected."""

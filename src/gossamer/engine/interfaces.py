@@ -444,6 +444,7 @@ class Backends:
         self.log: EventLog = EventLog()
         self.hooks: EngineHooks = EngineHooks()
         self.info_sources: list[InfoSource] = []  # a later one overrides an earlier one's values
+        self.reset_io_counts: Callable[[], None] | None = None  # of the I/O threads
         self.collected: InfoFields = InfoFields()
         self.snapshots: SnapshotBackend = SnapshotBackend()
         self.request_rewrite: Callable[[bool], bool] = no_rewrite

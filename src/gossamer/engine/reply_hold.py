@@ -134,11 +134,16 @@ class ReplyHold:
         self.committed = committed
         self.lease_until_us = lease_until_us
         queue = self.queue
-        while queue:
-            held: HeldOutput = queue[0]
-            if held.offset > committed or held.time_us >= lease_until_us:
-                return
-            self.send_first()
+        batch = self.loop_state.write_batch
+        batch.begin(self.progress.entered - self.progress.left)
+        try:
+            while queue:
+                held: HeldOutput = queue[0]
+                if held.offset > committed or held.time_us >= lease_until_us:
+                    return
+                self.send_first()
+        finally:
+            batch.end()
 
     def send_first(self) -> None:
         held: HeldOutput = self.queue.popleft()

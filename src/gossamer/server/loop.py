@@ -6,6 +6,8 @@ for one round of them at most, and its reply for none.
 
 Clients that send one request at a time are read in groups, and the keys of a group are prefetched together, as for
 a pipeline. Requests run in the order of their reads, and no group outlasts dispatch().
+
+With `io-threads`, the clients' recv calls precede dispatch(), which then takes their results (network/io_threads.py).
 """
 
 from collections.abc import Callable
@@ -24,6 +26,7 @@ from gossamer.server.network.closing import Closing
 from gossamer.server.network.descriptors import Descriptors
 from gossamer.server.network.endpoint import ClientEndpoint, Endpoint
 from gossamer.server.network.handshakes import Handshakes, Step
+from gossamer.server.network.io_threads import IoThreads
 from gossamer.server.network.listener import AcceptFailed, Listener
 from gossamer.server.network.name_waits import NameWaits
 from gossamer.server.network.poller import READ, Poller
@@ -88,6 +91,11 @@ class Loop:
         ] = []  # clients whose input was read; the first `served` of them have run
         self.served: i64 = 0
         self.group_requests: list[list[bytes]] = []  # requests whose keys are not prefetched yet
+        self.io_threads: IoThreads = IoThreads(engine, host.has_real_sockets(), self.survive)
+        engine.loop_state.write_batch = self.io_threads
+        self.read_ahead: list[
+            tuple[int, int]
+        ] = []  # the events being dispatched, if the I/O threads have read
         self.after_replies: Callable[[], None] | None = None  # sends what the replies have left in buffers
         self.resolver: Resolver = Resolver()
         engine.backends.waits_for_names = NameWaits(engine, self.resolver, self.add_timer).hold
@@ -140,7 +148,12 @@ class Loop:
             self.run_handshakes()
             ready = self.poller.poll(0.0)
             self.engine.loop_state.begin()
-        self.dispatch(ready)
+        if len(ready) >= self.io_threads.least_calls and self.io_threads.is_worthwhile():
+            self.read_ahead = self.io_threads.read_ahead(ready, self.endpoints)
+            self.dispatch(self.read_ahead)
+            self.read_ahead = []
+        else:
+            self.dispatch(ready)
         self.after_events()
 
     def dispatch(self, ready: list[tuple[int, int]]) -> None:
@@ -247,13 +260,18 @@ class Loop:
         if self.handshakes.is_waiting:
             self.run_handshakes()
             wait_s = 0.0
-        ready = self.poller.poll(wait_s)
+        untaken = [event for event in self.read_ahead if self.has_untaken_input(event[0])]
+        ready = untaken if untaken else self.poller.poll(wait_s)
         self.engine.loop_state.now_us = self.engine.clock.wake_us()
         self.serve_group()
         self.dispatch(ready)
         self.engine.flush_replies()
         self.finish_replies()
         self.closing.finish()
+
+    def has_untaken_input(self, descriptor: int) -> bool:
+        endpoint = self.endpoints[descriptor]
+        return isinstance(endpoint, ClientEndpoint) and endpoint.read_index >= 0
 
     def finish_replies(self) -> None:
         after_replies = self.after_replies

@@ -314,6 +314,7 @@ class Server:
     def start(self) -> None:
         """Start cron and loading; the event loop drives both."""
         self.cron.start(self.loop.add_timer)
+        self.loop.io_threads.start()
         if self.persistence.loading is not None:
             self.loop.add_timer(0, self.load_piece)
 
@@ -437,4 +438,5 @@ class Server:
         for call in self.when_closed:
             call()
         self.persistence.disk.unlock()
+        self.loop.io_threads.stop()
         self.loop.poller.close()

@@ -62,6 +62,17 @@ def processor_times() -> tuple[float, float, float, float]:
     return own.ru_stime, own.ru_utime, children.ru_stime, children.ru_utime
 
 
+def thread_times() -> tuple[float, float]:
+    """CPU seconds: the calling thread's system and user time. Only Linux tells them from those of the process."""
+    if sys.platform == "linux":
+        import resource
+
+        own = resource.getrusage(resource.RUSAGE_THREAD)
+        return own.ru_stime, own.ru_utime
+    else:
+        return processor_times()[:2]
+
+
 def usable_cores() -> int:
     """The cores that this process may run on; all of them on systems without CPU affinity."""
     if sys.platform == "win32":

@@ -141,6 +141,8 @@ def config_resetstat(client: Caller, argv: list[bytes]) -> None:
 def reset_statistics(engine: Engine) -> None:
     """Reset the counters of INFO stats, commandstats, errorstats and latencystats."""
     engine.statistics.reset()
+    if engine.backends.reset_io_counts is not None:
+        engine.backends.reset_io_counts()
     engine.scripts.evicted = 0
     engine.logs.slow_totals.clear()
     if engine.backends.cluster is not None:

@@ -37,10 +37,13 @@ class DeferredWrites:
         return self.has_clients()
 
     def send_share(self) -> None:
+        batch = self.loop_state.write_batch
+        batch.begin(self.progress.entered - self.progress.left)
         if self.loop_state.backlog.is_overrun():
             self.send_all()
         elif self.budget.repeat(self.send_next):
             self.loop_state.is_behind = True
+        batch.end()
 
     def send_all(self) -> None:
         while self.has_clients():

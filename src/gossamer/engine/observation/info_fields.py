@@ -196,7 +196,7 @@ SECTIONS: Final = {
         loading_loaded_perc -
         loading_eta_seconds -""",
     b"threads": """
-        io_thread_0 -""",
+        io_thread_* -""",
     b"stats": """
         total_connections_received -
         total_commands_processed -

@@ -210,12 +210,16 @@ class Uplink(MemberConnection):
             self.throttled = {}
 
     def on_bytes(self, data: bytes) -> None:
+        batch = self.engine.loop_state.write_batch
+        batch.begin(len(self.clients))
         try:
             self.reader.feed(data, self.engine.limits.client_query_buffer_limit_bytes)
             while (frame := self.reader.next()) is not None:
                 self.handle(frame)
         except ProtocolError as error:
             self.on_lost(error.reason.decode())
+        finally:
+            batch.end()
 
     def handle(self, frame: Frame) -> None:
         client = self.clients.get(frame.stream_id)

@@ -4,8 +4,8 @@ Owns the socket, the request parser and unsent output. Replies accumulate in the
 per event loop iteration, for all connections together, after writes have been made durable. With `durability quorum`,
 replies are held until the writes are committed, that is, until a majority of servers has them (engine/reply_hold.py).
 
-Output passes through the writer, `gathered`, the reply hold, `owed` (engine/deferring/writes.py) and `unsent`, and
-skips those that it does not need.
+Output passes through the writer, `gathered`, the reply hold, `owed` (engine/deferring/writes.py), the I/O threads'
+batch (io_threads.py) and `unsent`, and skips those that it does not need.
 
 Invariants: `owed` is empty unless `unsent` is; `unsent` is empty unless the socket buffer was full, and then the
 poller watches for WRITE; a closed connection never touches its socket again.
@@ -41,8 +41,9 @@ from gossamer.keyspace.garbage import HUGE_BYTES
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.writer import LIMIT_STEP_BYTES
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
-from gossamer.server.network.endpoint import ClientEndpoint
+from gossamer.server.network.endpoint import BROKEN, READ_BYTES, ClientEndpoint
 from gossamer.server.network.handshakes import is_hello_of_link
+from gossamer.server.network.io_threads import BATCH_BYTES, BATCH_PIECES_MAX
 from gossamer.server.network.listener import BARE_SOCKET, tcp_address
 from gossamer.server.network.poller import READ, WRITE
 from gossamer.server.network.send_queue import ITERATION_BYTES, PIECES_MAX, SendQueue
@@ -130,7 +131,6 @@ class Tunnel:
         raise NotImplementedError
 
 
-READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
 # After an argument of up to this size that took several reads, the next LONG_READS reads have room for all of another.
@@ -264,6 +264,7 @@ class Connection(ClientEndpoint):
         self.gathered_bytes: i64 = 0
         self.owed: list[bytes] = []  # final output whose write is deferred
         self.owed_bytes: i64 = 0
+        self.batched_bytes: i64 = 0  # of its write in the I/O threads' batch
         self.tls: Transport | None = None
         self.unencrypted: SendQueue | None = None  # with TLS: plaintext that follows `unsent`
         self.relay: Relay | None = None
@@ -301,15 +302,16 @@ class Connection(ClientEndpoint):
         if is_closed(self):  # closed by on_writable() in this event; the descriptor may be reused
             return False
         relay = self.relay
-        if relay is not None and not relay.accepts_input():
-            self.unwatch()
-            return False
-        if stops_reading(self.client):
-            self.defer_input()
-            return False
+        if self.read_index < 0:
+            if relay is not None and not relay.accepts_input():
+                self.unwatch()
+                return False
+            if stops_reading(self.client):
+                self.defer_input()
+                return False
         asked = self.next_read_bytes()
         try:
-            data = receive(self.socket, self.direct, asked)
+            data = receive(self.socket, self.direct, asked) if self.read_index < 0 else self.take_read_ahead()
         except (BlockingIOError, InterruptedError):
             return False
         except OSError:
@@ -343,6 +345,18 @@ class Connection(ClientEndpoint):
             relay.on_input(data)
             return False
         return self.take_input(data)
+
+    def may_read_ahead(self) -> bool:
+        if self.direct < 0 or self.parser.missing > 0 or self.long_reads_left > 0:
+            return False
+        return self.client.wait is None if self.relay is None else self.relay.accepts_input()
+
+    def take_read_ahead(self) -> bytes:
+        """Raises OSError."""
+        index = self.read_index
+        self.read_index = -1
+        data: bytes | None = self.loop.io_threads.take_received(index)
+        return receive(self.socket, self.direct, READ_BYTES) if data is None else data
 
     def owes_replies(self) -> bool:
         """Whether replies wait for a commit or for their flush. A blocked client must go before it is served."""
@@ -675,7 +689,9 @@ class Connection(ClientEndpoint):
     def release_shared(self) -> None:
         client = self.client
         if client.shared is not None:
-            unsent: i64 = self.queued_bytes() + self.owed_bytes + client.uncommitted_bytes
+            unsent: i64 = (
+                self.queued_bytes() + self.batched_bytes + self.owed_bytes + client.uncommitted_bytes
+            )
             client.shared.release_until(client.output_total_bytes - unsent)
 
     def may_buffer(self, length: int) -> bool:
@@ -792,6 +808,8 @@ class Connection(ClientEndpoint):
 
     def send_now(self, data: bytes | BytesWriter | list[bytes]) -> i64:
         """Write to the socket and return the bytes accepted; 0 while older data is queued."""
+        if self.loop.io_threads.is_open and self.add_to_batch(data):
+            return self.batched_bytes
         if self.unsent.size > 0 or self.closed:
             return 0
         sent: i64 = 0
@@ -814,6 +832,53 @@ class Connection(ClientEndpoint):
             return 0
         self.engine.statistics.writes_processed += 1
         return sent
+
+    def add_to_batch(self, data: bytes | BytesWriter | list[bytes]) -> bool:
+        """Leave a write to the I/O threads, if nothing depends on its result before the batch ends."""
+        batch = self.loop.io_threads
+        if self.batched_bytes != 0 or batch.is_full():
+            batch.send()
+        client = self.client
+        if (
+            self.direct < 0
+            or self.unsent.size > 0
+            or self.closed
+            or client.close_after_reply
+            or client.is_link()
+        ):
+            return False
+        size: i64 = 0
+        if isinstance(data, list):
+            if len(data) > BATCH_PIECES_MAX:
+                return False
+            for piece in data:
+                size += len(piece)
+        else:
+            size = len(data)
+        if size == 0 or size > BATCH_BYTES:
+            return False
+        batch.add(self, self.descriptor, data.getvalue() if isinstance(data, BytesWriter) else data, size)
+        self.batched_bytes = size
+        return True
+
+    def record_write(self, output: bytes | list[bytes], sent: i64) -> bool:
+        is_complete: bool = sent == self.batched_bytes
+        self.batched_bytes = 0
+        if sent == BROKEN:
+            return stops_reading(self.client)
+        self.engine.statistics.writes_processed += 1
+        if not is_complete:
+            for piece in [output] if isinstance(output, bytes) else output:
+                self.queue_rest(piece, sent)
+                sent = max(sent - len(piece), i64(0))
+        self.release_shared()
+        return is_complete
+
+    def after_short_write(self, sent: i64) -> None:
+        if sent == BROKEN:
+            self.close()
+        else:
+            self.check_output_limit()
 
     def keep_rest(self, data: bytes, sent: i64) -> None:
         if sent < len(data):
@@ -909,6 +974,8 @@ class Connection(ClientEndpoint):
     def close(self) -> None:
         """Close the socket and free the client. The socket still gets the output that was only deferred."""
         self.send_owed()
+        if self.batched_bytes != 0:
+            self.loop.io_threads.send()
         if self.closed:
             return
         tls = self.tls if self.unsent.size == 0 else None

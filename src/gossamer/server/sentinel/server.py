@@ -172,6 +172,7 @@ class SentinelServer:
         """Start monitoring; raises OSError if the file cannot be written."""
         self.engine.begin_iteration()
         self.machine.start(self.now_ms())
+        self.loop.io_threads.start()
         self.loop.add_timer(1, self.cron.tick)
         self.loop.add_timer(1, self.tick)
 
