@@ -150,6 +150,16 @@ def test_every_value_is_used_or_refused(name):
         assert without_random_password(done) != baseline(topology, "standby" in path)
 
 
+@pytest.mark.parametrize("topology", ["standalone", "group", "sentinel", "cluster"])
+def test_io_threads_reach_the_servers_file(topology):
+    [example] = [yaml.safe_load(text) for text in EXAMPLES if "io-threads" in text]
+    objects = objects_of(helm(example | {"topology": topology})).values()
+    files = {
+        name: text for each in objects if each["kind"] == "ConfigMap" for name, text in each["data"].items()
+    }
+    assert [name for name, text in files.items() if "io-threads 4" in text.splitlines()] == ["server.conf"]
+
+
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda text: text.partition(":")[0])
 def test_the_examples_of_the_readme_render_valid_objects(example, tmp_path):
     values = yaml.safe_load(example)
