@@ -82,4 +82,4 @@ def test_an_interpreted_server_says_once_that_it_has_no_threads():
     with ServerProcess("gossamer", ["--compat", "valkey:9.1", "--io-threads", "4"]) as server:
         assert server.value("CONFIG", "SET", "io-threads", 2) == b"OK"
         server.terminate()
-        assert server.log_tail().count("io-threads has no effect, because Gossamer runs interpreted") == 1
+        assert server.log_tail().count("io-threads has no effect, because the server runs interpreted") == 1

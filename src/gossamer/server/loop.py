@@ -93,9 +93,7 @@ class Loop:
         self.group_requests: list[list[bytes]] = []  # requests whose keys are not prefetched yet
         self.io_threads: IoThreads = IoThreads(engine, host.has_real_sockets(), self.survive)
         engine.loop_state.write_batch = self.io_threads
-        self.read_ahead: list[
-            tuple[int, int]
-        ] = []  # the events being dispatched, if the I/O threads have read
+        self.read_ahead: list[tuple[int, int]] = []  # the events in dispatch(), if I/O threads have read
         self.after_replies: Callable[[], None] | None = None  # sends what the replies have left in buffers
         self.resolver: Resolver = Resolver()
         engine.backends.waits_for_names = NameWaits(engine, self.resolver, self.add_timer).hold

@@ -505,6 +505,7 @@ class Connection(ClientEndpoint):
         if (
             self.descriptor < 0
             or self.unsent.size > 0
+            or self.batched_bytes != 0
             or self.client.close_after_reply
             or self.client.is_link()
         ):
@@ -689,9 +690,8 @@ class Connection(ClientEndpoint):
     def release_shared(self) -> None:
         client = self.client
         if client.shared is not None:
-            unsent: i64 = (
-                self.queued_bytes() + self.batched_bytes + self.owed_bytes + client.uncommitted_bytes
-            )
+            waiting: i64 = self.batched_bytes + self.owed_bytes + client.uncommitted_bytes
+            unsent: i64 = self.queued_bytes() + waiting
             client.shared.release_until(client.output_total_bytes - unsent)
 
     def may_buffer(self, length: int) -> bool:

@@ -103,12 +103,8 @@ class IoThreads(WriteBatch):
             backends.add_info_source(INFO_SERVER | INFO_STATS | INFO_THREADS | INFO_CPU, self.add_info_fields)
         elif not self.has_logged_absence:
             self.has_logged_absence = True
-            reason = (
-                "Gossamer runs interpreted"
-                if self.has_real_sockets
-                else "the server runs inside another program"
-            )
-            backends.log.warning(f"io-threads has no effect, because {reason}. The server uses one thread.")
+            how = "interpreted" if self.has_real_sockets else "inside another program"
+            backends.log.warning(f"io-threads has no effect, because the server runs {how}.")
 
     def allowed_threads(self) -> i64:
         """A thread without a core of its own only delays the others, and exceeding a quota stops all of them."""
@@ -154,9 +150,8 @@ class IoThreads(WriteBatch):
         self.balance_ns = min(self.balance_ns + saved_ns, i64(BALANCE_MAX_NS))
         if self.balance_ns < 0:
             lost_us: i64 = (FIRST_BALANCE_NS - self.balance_ns) // 1000
-            self.paused_until_us = self.engine.loop_state.now_us + min(
-                lost_us * PAUSE_FACTOR, i64(PAUSE_MAX_US)
-            )
+            pause_us: i64 = min(lost_us * PAUSE_FACTOR, i64(PAUSE_MAX_US))
+            self.paused_until_us = self.engine.loop_state.now_us + pause_us
             self.balance_ns = FIRST_BALANCE_NS
 
     # -- reads --------------------------------------------------------------------------------------------
