@@ -4,7 +4,7 @@ import pytest
 
 from support.servers import wait_until
 from support.systems.quorum import Servers, await_group, restart
-from support.systems.sentinels import NAME, SentinelProcess
+from support.systems.sentinels import NAME, SentinelProcess, read_from
 
 pytestmark = pytest.mark.timing
 
@@ -32,3 +32,60 @@ def test_a_replica_outside_the_group_is_not_promoted_whatever_its_priority():
         restart(primary, promoted)
         await_group(promoted)
         assert promoted.value("GET", "key") == b"value"
+
+
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
+def test_a_quorum_whose_members_are_all_primaries_recovers_unaided(kind):
+    with Servers() as servers:
+        members = servers.group()
+        assert members[0].value("SET", "key", "value") == b"OK"
+        lines = [
+            f"sentinel monitor {NAME} 127.0.0.1 {members[0].port} 1",
+            f"sentinel down-after-milliseconds {NAME} 2000",
+            f"sentinel failover-timeout {NAME} 2000",
+        ]
+        sentinel = servers.enter_context(SentinelProcess(kind, lines))
+        sentinel.start()
+        wait_until(
+            lambda: sum(bool(each["runid"]) for each in sentinel.states("SENTINEL", "REPLICAS", NAME)) == 2
+        )
+
+        def fails_ping(member):
+            with member.client() as client:
+                client.call("CLIENT", "SETNAME", "sentinel-00000000-cmd")
+                return client.call("PING").is_error
+
+        def serves(member):
+            return b"quorum_state:serving" in read_from(member, "INFO").value
+
+        with sentinel.standing_still():
+            for member in members[1:]:
+                assert member.value("REPLICAOF", "NO", "ONE") == b"OK"
+            wait_until(lambda: all(map(fails_ping, members)))
+        sentinel.crash()  # Redis's would do nothing for 30 s after that pause
+        sentinel.start()
+        wait_until(lambda: any(map(serves, members)))
+        [primary] = filter(serves, members)
+        assert read_from(primary, "GET", "key").value == b"value"
+
+
+def test_only_a_sentinel_that_names_another_member_gets_pong_from_a_stalled_primary():
+    with Servers() as servers:
+        primary, *others = servers.group()
+        for member in others:
+            member.crash()
+        sentinel = servers.enter_context(primary.client())
+        sentinel.call("CLIENT", "SETNAME", "sentinel-00000000-cmd")
+        wait_until(lambda: sentinel.call("PING").is_error)
+        for port, is_error in (
+            (others[0].port, False),
+            (primary.port, True),
+            (1, True),
+            (others[1].port, False),
+        ):
+            sentinel.call(
+                "PUBLISH", "__sentinel__:hello", f"127.0.0.1,26379,{'a' * 40},1,{NAME},127.0.0.1,{port},1"
+            )
+            assert sentinel.call("PING").is_error == is_error
+        sentinel.call("PUBLISH", "__sentinel__:hello", "no hello")
+        assert sentinel.call("PING").is_error

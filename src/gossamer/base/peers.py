@@ -21,6 +21,11 @@ def is_host(text: bytes) -> bool:
     return not text.lower().translate(None, _NAME_BYTES + b":%[]")
 
 
+def primary_in_hello(message: bytes) -> bytes:
+    """The host:port of the primary that a Sentinel's hello message (sentinel/hello.py) names."""
+    return b":".join(message.split(b",")[5:7])
+
+
 def restricts_hellos(gossamer_version: str) -> bool:
     """Whether a server accepts hello messages only from users who may run REPLICAOF. Other products have no version."""
     return bool(gossamer_version) and not gossamer_version.startswith(("0.1.", "0.2.", "0.3."))

@@ -314,6 +314,7 @@ class Client(Session):
         self.is_replica: bool = False  # it has requested the replication stream
         self.last_offset: i64 = 0  # replication offset after its last write
         self.uncommitted_bytes: i64 = 0  # output held back by reply_hold.py
+        self.named_primary: bytes = b""  # host:port in its last hello message to a primary without a quorum
         self.quorum_member: bytes = b""  # `durability quorum`: the peer's id, on its control connection
         self.is_import_source: bool = False
         self.writes_to_standby: bool = False  # write protection does not apply to it

@@ -87,6 +87,7 @@ class ReplyHold:
         self.refusal: bytes | None = None
         self.is_congested: bool = False  # they wait only because too many writes are not committed yet
         self.ping_error: bytes | None = None  # for the PING of Sentinels, so that they replace this primary
+        self.other_members: list[bytes] = []  # their host:port, while there is a `ping_error`
         self.fails_every_ping: bool = False  # other clients get `ping_error` too
         self.committed: i64 = 0  # the replication offset that a majority has
         self.lease_until_us: i64 = 0

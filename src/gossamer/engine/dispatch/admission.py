@@ -3,9 +3,10 @@
 Owns the order of the checks, which matches Redis. The conditions are the server flags (`server_flags.py`) and the
 client flags (`client.py`); if no flag is set, admission is skipped.
 
-Admission returns a verdict, and the engine acts on it. It has only five side effects: it evicts keys when needed,
-it ends a pause that is over, it has a running snapshot save a write's keys, it starts the import of a library, and it
-clears a client's ASKING flag once a command has used it.
+Admission returns a verdict, and the engine acts on it. It has only six side effects: it evicts keys when needed,
+it ends a pause that is over, it has a running snapshot save a write's keys, it starts the import of a library, it
+clears a client's ASKING flag once a command has used it, and without a quorum it notes which primary a Sentinel
+names.
 
 Invariant: no server state rejects a command from the primary, because the replication offset advances whatever the
 reply is. A replicated command that cannot run now is held back before it reaches the engine.
@@ -16,6 +17,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
+from gossamer.base.peers import HELLO_CHANNEL, primary_in_hello
 from gossamer.commands.table import ADMIN, DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, READONLY, WRITE, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import refusal_text
@@ -248,9 +250,17 @@ class Admission:
             return for_command(command, ROLE_CHANGE_WITH_DATA)
         if not self.server_flags.bits & SERVER_NO_QUORUM:
             return None
+        if command.name == b"publish" and argv[1] == HELLO_CHANNEL:
+            client.named_primary = primary_in_hello(argv[2])
         if command.name == b"ping" and hold.ping_error is not None:
             if client.name.startswith(b"sentinel-") and client.name.endswith(b"-cmd"):
-                return hold.ping_error
+                # A Sentinel that has chosen another member must still be able to promote this one.
+                named = client.named_primary
+                return (
+                    None
+                    if named in hold.other_members and named != client.server_address()
+                    else hold.ping_error
+                )
             # Client libraries check their connections with PING, and neither retry nor reconnect after an error.
             if hold.fails_every_ping:
                 gets_error: bool = client.flags & CLIENT_NO_DATA_ACCESS != 0 or hold.refusal is not None

@@ -663,6 +663,14 @@ class QuorumService(QuorumHooks):
         # After a restart it is down until it serves, or each round of a crash loop would reset the Sentinels' timers.
         return not machine.was_promoted or self.waiting_ticks >= TIMEOUT_TICKS
 
+    def other_members(self) -> list[bytes]:
+        """Their addresses; none if this node could not lead them."""
+        membership = self.machine.membership
+        own = None if membership is None else membership.find(self.machine.vote.member_id)
+        if membership is None or own is None or self.lacks_setup():
+            return []
+        return [member.address for member in membership.members if member.address not in (own.address, b"")]
+
     def update_admission(self) -> None:
         """Decide whether data commands run, wait or are refused, and whether PING fails.
 
@@ -684,6 +692,8 @@ class QuorumService(QuorumHooks):
         hold.refusal = refusal
         hold.has_group = self.has_group()
         hold.ping_error = prefix + self.problem() if not is_cluster and self.needs_successor() else None
+        if hold.ping_error is not None:
+            hold.other_members = self.other_members()
         hold.fails_every_ping = self.is_overdue() and (
             self.has_group() or not self.lacks_setup() or self.machine.has_conflict()
         )
