@@ -232,6 +232,7 @@ class Archiver:
         self.every_s = every_s
         self.print_line = backup.print_line
         self.primaries = Primaries(backup.target, backup.system)
+        self.confirmed_primary = self.primaries.named_primary()  # at the last confirmation
         self.receivers: list[Receiver] = []
         self.threads: list[threading.Thread] = []
         self.uploads = GrowingPool()
@@ -243,6 +244,7 @@ class Archiver:
         self.caught_up_s = runtime.monotonic()
         self.source_limit, self.store_limit = RetryLimit(), RetryLimit()
         self.log_delay, self.log_store = StatusLog(self.print_line), StatusLog(self.print_line)
+        self.log_sentinels = StatusLog(self.print_line)
         self.is_source_down = False
         self.store_error = ""
         self.started_s = self.stored_s = self.matched_s = runtime.monotonic()
@@ -281,6 +283,8 @@ class Archiver:
         """Store the snapshots, the manifest and the first checkpoint. Raises BackupError if stopped early."""
         manifest = self.backup.manifest
         self.backup.refuse_stale_site()
+        with cleanup_on_error(self.primaries.close):
+            self.refuse_replaced_primary()
         known_names()  # loaded now, so that it delays no write
         self.start(self.run)
         for index in range(len(self.backup.shards)):
@@ -299,6 +303,15 @@ class Archiver:
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
         while not self.is_live.wait(ITERATION_S) and not stop.is_set() and self.problem is None:
             self.check()
+
+    def refuse_replaced_primary(self) -> None:
+        """Discovery finds the old primary until its Sentinel has reconfigured every replica, or learned of it."""
+        if self.primaries.sentinels:
+            found, named = self.backup.shards[0].primary, self.primaries.sentinels.current_shard().primary
+            if found.address != named.address:
+                raise BackupError(
+                    f"no backup: the Sentinels are replacing {found.address} by {named.address}"
+                )
 
     def mark_restart(self, earlier: Sequence[State], previous: Archiver | None) -> None:
         """Mark the shards that restarted or were replaced since the last archive: they may lack its writes."""
@@ -394,6 +407,11 @@ class Archiver:
         if self.timeline.confirmed_ms and self.is_stalled():
             since, reason = moment_text(self.timeline.confirmed_ms), self.delay or "a stream has not started"
             self.log_delay(f"warning: the archive has not advanced since {since}: {reason}")
+        if sentinels := self.primaries.sentinels:
+            problem = sentinels.problem()
+            self.log_sentinels(
+                problem and f"warning: no Sentinel answers, so a failover may be noticed late: {problem}"
+            )
         if self.store_error:
             self.log_store(f"{self.store_error}; retrying")
         else:
@@ -440,11 +458,12 @@ class Archiver:
         try:
             self.catch_up(asked_ms)
             self.delay, self.caught_up_s = "", runtime.monotonic()
+            self.confirmed_primary = self.primaries.named_primary()
             self.record_attempt(self.source_limit, None)
         except (Unreachable, Refused, BackupError) as error:
             self.delay = str(error)
             self.record_attempt(self.source_limit, error)
-        is_replaced = any(each.feed.replication_id in self.primaries.successors for each in self.receivers)
+        is_replaced = self.primaries.named_primary() != self.confirmed_primary
         with timeline.arrived:
             if not self.delay:
                 is_late = (
@@ -455,8 +474,8 @@ class Archiver:
                     asked_ms, timeline.write_ms if is_late or was_delayed else timeline.late_write_ms
                 )
             elif self.is_source_down and self.backup.system.kind != "cluster" and not is_replaced:
-                # One stream is consistent wherever it ends.
-                timeline.advance(timeline.write_ms, timeline.late_write_ms)
+                # One stream is consistent wherever it ends. Its primary may have been replaced since we asked.
+                timeline.advance(min(timeline.write_ms, asked_ms + 1), timeline.late_write_ms)
             else:
                 timeline.write_frames(asked_ms)
 

@@ -1,7 +1,8 @@
 """Asks the current primaries of a system how far their replication streams have got.
 
 `backup follow` (archiver.py) uses the answers to prove that it has received every write up to a point in time. A stream
-is identified by its replication ID, so failovers and new addresses need no special case.
+is identified by its replication ID, so failovers and new addresses need no special case. Under Sentinel, two servers
+may both report that they are the primary, and the Sentinels decide (sentinel_watch.py).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.backup.create import BackupError, shards_to_save
+from gossamer.ops.backup.sentinel_watch import REDISCOVER_S, SentinelWatch
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System, discover, read_cluster
@@ -19,14 +21,14 @@ from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
 from gossamer.ops.common.reports import Info
+from gossamer.ops.common.system_nodes import address_named
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import candidates, data_shards
 from gossamer.ops.stores.backup_records import slot_mask
 from gossamer.ops.topology.identity import node_ids_of
-from gossamer.ops.topology.tracking import DETACHED_S, tracked, tracker_of
+from gossamer.ops.topology.tracking import tracked, tracker_of
 
-REDISCOVER_S: Final = 10.0
 # While this field is not 0, Redis 8 still counts keys that its stream has already removed.
 TRIMMING: Final = "cluster_slot_migration_active_trim_running"
 
@@ -79,10 +81,7 @@ class Primaries:
         self.connect = connect
         self.connections: dict[Address, Connection] = {}
         self.rediscover_s = runtime.monotonic() + REDISCOVER_S
-        # Under Sentinel: how many replicas the primary had, and until when one that has left may be its successor.
-        self.replica_count = len(system.shards[0].replicas)
-        self.doubted_until_s = 0.0
-        self.successors: dict[str | None, Address] = {}  # by replication ID: the replica promoted from it
+        self.sentinels = SentinelWatch(self.target, connect) if system.kind == "sentinel" else None
 
     @property
     def system(self) -> System:
@@ -90,23 +89,27 @@ class Primaries:
 
     def positions(self) -> Positions:
         """Query every primary for its offset and key count. Raises Unreachable, Refused or BackupError."""
+        named = [self.sentinels.current_shard()] if self.sentinels else []
         if runtime.monotonic() < self.rediscover_s:
             with suppress(Unreachable, Refused, BackupError):  # the topology may have changed
-                return self.ask_all()
-        self.close()
-        discover(self.target, self.connect)
+                return self.ask_all(named or shards_to_save(self.system))
+        self.disconnect()
+        if not named:
+            discover(self.target, self.connect)
         self.rediscover_s = runtime.monotonic() + REDISCOVER_S
-        return self.ask_all()
+        return self.ask_all(named or shards_to_save(self.system))
 
-    def ask_all(self) -> Positions:
+    def named_primary(self) -> Address | None:
+        """The primary that the Sentinels named last; None without Sentinels."""
+        return self.sentinels.primary if self.sentinels else None
+
+    def ask_all(self, shards: list[Shard]) -> Positions:
         positions = Positions()
         asked: dict[str, str] = {}
         views = []
-        for shard in shards_to_save(self.system):
+        for shard in shards:
             connection, fields = self.ask(shard)
             status = stream_status(fields)
-            if self.system.kind == "sentinel":
-                self.check_not_replaced(shard, status)
             history = fields.history()
             stream = asked[shard.primary.node_id] = history.replication_id
             positions.offsets[stream] = history.offset
@@ -127,30 +130,11 @@ class Primaries:
             positions.slots_agree = all(slot_map(view) == slot_map(views[0]) for view in views)
         return positions
 
-    def check_not_replaced(self, shard: Shard, status: ReplicationStatus) -> None:
-        """Raise BackupError if a replica has just been promoted, so that clients may be writing to that.
-
-        After SENTINEL FAILOVER, the old primary goes on for about 10 s as if nothing had happened.
-        """
-        if len(status.replicas) < self.replica_count:
-            self.doubted_until_s = runtime.monotonic() + DETACHED_S
-        self.replica_count = len(status.replicas)
-        history = status.replication_id
-        in_doubt = shard.nodes() if runtime.monotonic() < self.doubted_until_s else []
-        for node in in_doubt:  # the Sentinels may already list the successor as the primary
-            theirs = status_at(node.address, self.target.access, self.connect)
-            if not theirs.has_answered:  # a Sentinel closes the connections of the replica that it promotes
-                theirs = status_at(node.address, self.target.access, self.connect)
-            is_promoted = theirs.is_primary and theirs.promoted_from == history
-            if is_promoted or (not theirs.has_answered and self.successors.get(history) == node.address):
-                self.successors[history] = node.address
-                raise BackupError(f"the replica {node.address} has been promoted")
-        self.successors.pop(history, None)
-        self.doubted_until_s = 0.0
-
     def ask(self, shard: Shard) -> tuple[Connection, Info]:
         """INFO of the primary or, if only its replicas can be reached from here, of one that is in sync."""
         problem: Exception | None = None
+        # One that the Sentinels have replaced still reports that it is a primary, and its replicas are still in sync.
+        replaced = [node.address for node in shard.replicas] if self.sentinels else []
         for node in sorted(shard.nodes(), key=lambda node: node.address not in self.connections):
             try:
                 if node.address not in self.connections:
@@ -165,6 +149,11 @@ class Primaries:
                 continue
             if (status := ReplicationStatus(fields)).quorum.is_unavailable:  # it may lack acknowledged writes
                 raise Unreachable(node.address, f"no quorum: {status.quorum.problem}")
+            if node is shard.primary and status.is_replica:  # the Sentinels have not noticed that yet
+                replaced = []
+            source = status.primary or node.address
+            if source != shard.primary.address and replaced and address_named(source, replaced):
+                continue
             is_in_sync = node.role == "replica" and status.is_linked
             if status.replication_id and (is_in_sync or status.is_primary):
                 return self.connections[node.address], fields
@@ -181,9 +170,14 @@ class Primaries:
             fields.setdefault(TRIMMING, "unknown")
         return info.completed(fields)
 
-    def close(self) -> None:
+    def disconnect(self) -> None:
         while self.connections:
             self.connections.popitem()[1].close()
+
+    def close(self) -> None:
+        self.disconnect()
+        if self.sentinels:
+            self.sentinels.close()
 
 
 def key_holders(view: System) -> set[str]:
