@@ -159,8 +159,8 @@ def test_a_login_that_hangs_is_a_hang(monkeypatch):
         released.wait(60)
         raise Unreachable(address, "released")
 
-    for module in ("monitor", "monitor_link"):
-        monkeypatch.setattr(f"gossamer.ops.sampling.{module}.connect_leniently", hang)
+    for name in ("monitor.connect_briefly", "monitor.PatientConnection", "monitor_link.PatientConnection"):
+        monkeypatch.setattr(f"gossamer.ops.sampling.{name}", hang)
     with closing(Monitor([parse_target("a:1")], 0.01, finds_others=False, is_thorough=True)) as monitor:
         [node] = monitor.poll().nodes
     released.set()

@@ -32,6 +32,7 @@ from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreac
 from gossamer.ops.common.commands import NEW_PASSWORD, tool_command
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.refusals import has_no_password
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_INFO, Report
 from gossamer.ops.common.server_work import wait_for_work
@@ -39,7 +40,6 @@ from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem, open_system
 from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.sampling.monitor_link import NO_PASSWORD_SET
 
 SECRETS: Final = frozenset(
     (
@@ -98,8 +98,8 @@ def read_settings(
     is_whole = True
     for target in targets:
         with open_system(target, session.connect) as opened:
-            for node, reason in opened.absent:
-                session.print_error(f"{node.address} does not answer: {reason}")
+            for node, _ in opened.absent:
+                session.print_error(opened.why_absent(node.address))
                 is_whole = False
             for server, pattern in product(opened.servers, patterns):
                 settings.setdefault(str(server), {}).update(server.settings(pattern))
@@ -273,7 +273,7 @@ def check_password(session: Session, servers: Sequence[InspectedServer], passwor
             with session.connect(server.address, server.connection.access.without_login()) as connection:
                 connection.call("AUTH", password)
         except Refused as error:
-            if any(text in error.error.message for text in NO_PASSWORD_SET):
+            if has_no_password(error.error.message):
                 errors.append(
                     f"{server} needs no password, because an ACL rule overrides requirepass; run {remedy}"
                 )
@@ -295,7 +295,7 @@ def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, w
     command = tool_command("config set", target_text(target), "masterauth", NEW_PASSWORD)
     warnings = [
         f"{stale} Run {session.printer.quoted(command)}."
-        for stale in stale_logins(system.kind, system.shards, settings, target.access, session.connect)
+        for stale in stale_logins(system.shards, settings, target.access, session.connect)
     ]
     if "requirepass" in wanted and system.sentinels:
         name = system.sentinel_name

@@ -29,7 +29,6 @@ class StaleLogin:
 
 
 def stale_logins(
-    kind: str,
     shards: list[Shard],
     settings: Mapping[str, Report],
     access: Access,
@@ -44,23 +43,22 @@ def stale_logins(
         primary = shard.primary.address
         pairs = [(replica.address, primary) for replica in shard.replicas]
         for server, other in pairs + [(primary, replica.address) for replica in shard.replicas[:1]]:
-            own = settings.get(str(server), NO_SETTINGS)
-            user = own.get("masteruser") or own.get("primaryuser") or ""
-            password = own.get("masterauth" if "masterauth" in own else "primaryauth")
-            if own.get("group-members") and not user and not password:
-                password = own.get("requirepass")
-            if password is None or (
-                not user and password == settings.get(str(other), NO_SETTINGS).get("requirepass")
-            ):
-                continue
-            # Without Sentinel, Cluster or a quorum, a primary never replicates from another server by itself.
-            is_manual = kind == "replication" and own.get("durability") != "quorum"
-            if server == primary and not password and is_manual:
-                continue
-            login = replace(access.without_login(), user=user if password else "", password=password)
-            logins.append((login, StaleLogin(server, other, server == primary)))
+            own, theirs = (settings.get(str(each), NO_SETTINGS) for each in (server, other))
+            if (login := doubtful_login(own, theirs, access)) is not None:
+                logins.append((login, StaleLogin(server, other, server == primary)))
     refusals = in_parallel(lambda each: is_refused(each[1].refused_by, each[0], connect), logins, access)
     yield from compress([stale for _, stale in logins], refusals)
+
+
+def doubtful_login(own: Report, theirs: Report, access: Access) -> Access | None:
+    """How a server logs in to replicate another, given their settings. None if that is unknown, or `requirepass`."""
+    user = own.get("masteruser") or own.get("primaryuser") or ""
+    password = own.get("masterauth" if "masterauth" in own else "primaryauth")
+    if own.get("group-members") and not user and not password:
+        password = own.get("requirepass")
+    if password is None or (not user and password == theirs.get("requirepass")):
+        return None
+    return replace(access.without_login(), user=user if password else "", password=password)
 
 
 def refused_by_shards(
@@ -86,6 +84,8 @@ def refused_by_shards(
 def is_refused(address: Address, access: Access, connect: Connect) -> bool:
     try:
         with connect(address, access) as connection:
+            if connection.is_password_unused:  # unlike a tool, a server gives up
+                return True
             connection.call("PING")
     except Refused as error:
         return is_login_error(error.error.message)

@@ -142,7 +142,7 @@ class KeyMover:
             words.append("REPLACE")
         if access.user:
             words += ["AUTH2", access.user, current(access.password)]
-        elif access.password:
+        elif access.password and not target.connection.is_password_unused:
             words += ["AUTH", current(access.password)]
         return words
 

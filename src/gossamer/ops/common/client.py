@@ -22,9 +22,10 @@ from gossamer.ops.common.channel import REPLY_LIMIT_BYTES as REPLY_LIMIT_BYTES
 from gossamer.ops.common.channel import Channel, unread_bytes
 from gossamer.ops.common.channel import Unreachable as Unreachable
 from gossamer.ops.common.channel import reason_of as reason_of
+from gossamer.ops.common.console import warn_once
 from gossamer.ops.common.errors import ErrorCause, ToolError
 from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
-from gossamer.ops.common.refusals import is_denial, is_login_error, reply_cause
+from gossamer.ops.common.refusals import has_no_password, is_denial, is_login_error, reply_cause
 from gossamer.ops.common.suppress import SuppressIf, cleanup_on_error
 from gossamer.ops.common.targets import PORT_MAX, Access, Address
 from gossamer.resp.errors import without_quoted_arguments
@@ -92,6 +93,8 @@ def encode(words: Iterable[Word]) -> bytes:
 class Connection(Channel):
     """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused."""
 
+    warns_of_unused_password = True  # the address may be mistyped
+
     def __init__(
         self, address: Address, access: Access | None = None, timeout_s: float | None = None
     ) -> None:
@@ -99,6 +102,7 @@ class Connection(Channel):
         self.pushes: list[list[object]] = []  # push messages of the server
         self.login = ("", "")  # the user and the password that the server accepted
         self.sent_password = ""
+        self.is_password_unused = False  # we have one, but the server has none
         self.in_transaction = False
         self.database = 0  # the last one that `call` has selected
         self.checked_s = float("-inf")  # when the server was last seen to be part of the tracked system
@@ -136,6 +140,9 @@ class Connection(Channel):
     def log_in(self) -> None:
         """Authenticate with the server's credentials, or else with the Sentinel's: any address may be a Sentinel.
 
+        A server without a password is used without a login, as in redis-cli. A named user is never replaced by the
+        default one.
+
         Passwords are fetched again (`passwords.py`) only after both logins have failed. Otherwise every connection
         to a Sentinel would run the external password command.
         """
@@ -150,15 +157,27 @@ class Connection(Channel):
             except Refused as refused:
                 if self.log_in_to_sentinel():
                     return
+                if not access.user and has_no_password(refused.error.message):
+                    return self.continue_without_login()
                 if not (
                     may_renew
                     and any([renewed(access.password, sent[0]), renewed(access.sentinel_password, sent[1])])
                 ):
                     raise login_error(refused, access.password) from None
-            self.close()  # some services end the connection after a refusal
-            self.reader = ReplyReader(REPLY_LIMIT_BYTES)
-            self.socket = self.connect(self.connect_timeout_s)
-            self.wait_for_tunnel(self.timeout_s)
+            self.reconnect()  # some services end the connection after a refusal
+
+    def reconnect(self) -> None:
+        self.close()
+        self.reader, self.login = ReplyReader(REPLY_LIMIT_BYTES), ("", "")
+        self.socket = self.connect(self.connect_timeout_s)
+        self.wait_for_tunnel(self.timeout_s)
+
+    def continue_without_login(self) -> None:
+        if any(self.login) or self.socket.fileno() < 0:  # by the attempt with the Sentinels' login
+            self.reconnect()
+        self.is_password_unused = True
+        if self.warns_of_unused_password:
+            warn_once(f"{self.address} has no password, so the given one is not used there")
 
     def authenticate(self, user: str, password: str) -> None:
         if user or password:

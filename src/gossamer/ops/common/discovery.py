@@ -503,6 +503,15 @@ def read_sentinel(connection: Connection, name: str) -> System:
     return System("sentinel", [Shard(primary, replicas)], sentinels, name, sentinel_epoch=epoch)
 
 
+def is_other_process(connection: Connection, node: DiscoveredNode) -> bool:
+    """Whether a server lacks both our password and the run ID that a Sentinel reports for its address.
+
+    Behind a port forward, that address may lead to a local server. A run ID alone also changes with a restart.
+    """
+    is_in_doubt = connection.is_password_unused and bool(node.run_id)
+    return is_in_doubt and info_of(connection, "server").run_id not in (None, node.run_id)
+
+
 @dataclass(frozen=True)
 class Hello:
     """What a Sentinel publishes on the servers that it monitors."""

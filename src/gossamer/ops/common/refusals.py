@@ -21,6 +21,7 @@ LOGIN: Final = re.compile(
     rb"(WRONGPASS|NOAUTH)\b|(?i:.*(invalid (username-)?password|without any password configured|no password is set"
     rb"|(token|credentials?|authentication)\b.{0,20}\b(expired|failed|required)|(invalid|expired)( \w+)? token))"
 )
+NO_PASSWORD_SET: Final = (b"without any password configured", b"no password is set")
 NO_QUORUM: Final = re.compile(
     rb"(EXECABORT [^:]*: )?(NOREPLICAS|CLUSTERDOWN) No quorum:|NOMASTERLINK Quorum:"
 )
@@ -52,6 +53,11 @@ def reply_cause(message: bytes) -> ErrorCause:
 
 def is_login_error(message: bytes) -> bool:
     return LOGIN.match(without_quoted_arguments(message)) is not None
+
+
+def has_no_password(message: bytes) -> bool:
+    """Whether a reply to AUTH says that the default user needs none."""
+    return message.startswith(b"ERR ") and any(text in message for text in NO_PASSWORD_SET)
 
 
 def is_access_error(message: bytes) -> bool:

@@ -27,10 +27,11 @@ from gossamer.ops.common.discovery import (
     SeveralPrimaries,
     System,
     discover,
+    is_other_process,
     is_unrelated,
     listed_node,
 )
-from gossamer.ops.common.errors import ErrorCause, ToolError, cause_of, foremost_cause
+from gossamer.ops.common.errors import SERVER_REPLIES, ErrorCause, ToolError, cause_of, foremost_cause
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.replication import ReplicationStatus, status_of
@@ -125,10 +126,18 @@ class OpenSystem:
         """Whether a node is absent because an unrelated server answers at its address."""
         return self.causes.get(node.address) is ErrorCause.OTHER_SERVER
 
+    def is_refusing(self, address: Address) -> bool:
+        """Whether a server is absent although it runs: it has answered with an error, such as a refused login."""
+        return self.causes.get(address) in SERVER_REPLIES
+
+    def why_absent(self, address: Address) -> str:
+        reason = next((f": {text}" for node, text in self.absent if node.address == address), "")
+        return f"{address} {'cannot be used' if self.is_refusing(address) else 'does not answer'}{reason}"
+
     def refuse_absent(self) -> None:
         """Raise Stop if a server does not answer: for jobs that need every server."""
         if self.absent:
-            lines = [f"[ERR] {node.address} does not answer: {reason}" for node, reason in self.absent]
+            lines = [f"[ERR] {self.why_absent(node.address)}" for node, _ in self.absent]
             causes = (self.causes.get(node.address) for node, _ in self.absent)
             raise Stop("\n".join(lines), cause=foremost_cause(causes))
 
@@ -170,7 +179,8 @@ def open_system(
             server = InspectedServer(node, connect(node.address, target.access))
             connections.append(server.connection)
             status = status_of(server, "replication")  # even a server that hangs accepts connections
-            if node.node_id and listed_node(server.connection, node.node_id) is None:
+            is_unlisted = node.node_id and listed_node(server.connection, node.node_id) is None
+            if is_unlisted or is_other_process(server.connection, node):
                 return ToolError(OTHER_SERVER, ErrorCause.OTHER_SERVER)
         except (Unreachable, Refused) as error:
             reason = error.reason if isinstance(error, Unreachable | LoginRefused) else str(error)

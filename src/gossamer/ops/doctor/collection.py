@@ -51,8 +51,8 @@ from gossamer.ops.sampling.local_host import (
     stopped_log,
 )
 from gossamer.ops.sampling.monitor import Monitor
-from gossamer.ops.sampling.monitor_link import MonitorLink, connect_leniently
-from gossamer.ops.sampling.patience import is_stall
+from gossamer.ops.sampling.monitor_link import MonitorLink
+from gossamer.ops.sampling.patience import connect_briefly, is_stall
 from gossamer.ops.sampling.probes import REFUSAL
 from gossamer.ops.sampling.samples import PATIENCE_S, PRIMARY, SENTINEL, SLOW, UNKNOWN, NodeSample, Sample
 from gossamer.ops.sampling.standby_view import STANDBY, store
@@ -327,7 +327,7 @@ def check_systems(
             for shard in system.shards
             if str(shard.primary.address) in evidence.users
         ]  # only those that answer
-        found.stale_logins += stale_logins(system.kind, shards, logins, access, connect)
+        found.stale_logins += stale_logins(shards, logins, access, connect)
         if indexed.intersection(map(str, system.addresses())):
             found.unable_to_search += refused_by_shards(shards, evidence.settings, access, connect)
         return found
@@ -346,7 +346,7 @@ def read_sites(monitor: Monitor, sample: Sample, evidence: Evidence, are_expecte
     steps = {}
 
     def read(target: Target, primary: Address | None) -> dict[str, str]:
-        with closing(SiteWatch(StatusReader(target, connect_leniently), are_expected)) as site:
+        with closing(SiteWatch(StatusReader(target, connect_briefly), are_expected)) as site:
             site.read(primary)
             return site.fields
 

@@ -114,6 +114,8 @@ class Credentials:
                 connect(peer, access).close()
             except Refused:
                 with connect(peer, replace(access, user="")) as connection:
+                    if connection.is_password_unused:  # nothing shows that it belongs to this release
+                        return True
                     self.add_own_user(connection, password)
         except Refused:
             return True

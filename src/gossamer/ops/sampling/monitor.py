@@ -42,7 +42,6 @@ from gossamer.ops.sampling.monitor_link import (
     SLOW_WAIT_S,
     SLOWLOG_LEN,
     MonitorLink,
-    connect_leniently,
 )
 from gossamer.ops.sampling.patience import (
     PatientConnection,
@@ -70,7 +69,7 @@ def discover_patiently(target: Target) -> System:
             else connect_briefly(address, access)
         )
 
-    return discover(target, partial(connect_leniently, connect=connect))
+    return discover(target, connect)
 
 
 class Monitor:
@@ -144,7 +143,7 @@ class Monitor:
 
     def discover_first(self, target: Target) -> System:
         try:
-            return discover(target, connect_leniently)
+            return discover(target, connect_briefly)
         except Unreachable as error:
             if self.is_thorough or not is_stall(error) or error.access is not None:
                 raise
@@ -177,7 +176,7 @@ class Monitor:
         """The seeds that no server lists: replicas without a link, and the successor of a primary that is down."""
         seeds = [seed for seed in target.seeds[1:] if not self.knows(seed)]
         found = in_parallel(
-            lambda seed: status_at(seed, target.access, connect_leniently), seeds, target.access
+            lambda seed: status_at(seed, target.access, connect_briefly), seeds, target.access
         )
         return [
             replace(target, seeds=(seed,), name="")
@@ -191,9 +190,7 @@ class Monitor:
         for system in self.systems:
             # A status asks all of a system's servers.
             if system.follows or self.is_stalled(system) or are_expected:
-                self.sites[system.name] = SiteWatch(
-                    open_source(system.target, connect_leniently), are_expected
-                )
+                self.sites[system.name] = SiteWatch(open_source(system.target, connect_briefly), are_expected)
 
     def knows(self, address: Address) -> bool:
         return any(address in system.addresses() for system in self.systems)
@@ -330,7 +327,7 @@ class Monitor:
         if not system.kind:
             self.searches[system.name] = self.pool.submit(discover_patiently, system.target)
         elif not any(answer.fields or 0 < answer.silent_s < PATIENCE_S for answer in answers.values()):
-            self.searches[system.name] = self.pool.submit(discover, system.target, connect_leniently)
+            self.searches[system.name] = self.pool.submit(discover, system.target, connect_briefly)
 
     def collect_searches(self) -> None:
         for system in self.systems:

@@ -28,7 +28,6 @@ from gossamer.ops.common.client import (
     is_expired_login,
     text_of,
 )
-from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.passwords import RenewablePassword
@@ -42,7 +41,6 @@ from gossamer.ops.sampling.patience import (
     PatientConnection,
     accepts_connections,
     client_address,
-    connect_briefly,
 )
 from gossamer.ops.sampling.probes import Probe, Question
 from gossamer.ops.sampling.samples import (
@@ -61,17 +59,6 @@ RETRY_S: Final = 1.0
 DENIED_RETRY_S: Final = 3600.0  # each denied probe counts as an error, and is entered in the server's ACL LOG
 CLUSTER_NODES: Final[tuple[Word, ...]] = ("CLUSTER", "NODES")
 SLOWLOG_LEN: Final[tuple[Word, ...]] = ("SLOWLOG", "LEN")
-NO_PASSWORD_SET: Final = (b"without any password configured", b"no password is set")
-
-
-def connect_leniently(address: Address, access: Access, connect: Connect = connect_briefly) -> Connection:
-    """Connect even if a password was given but the server has none: one password may cover many targets."""
-    try:
-        return connect(address, access)
-    except Refused as refused:
-        if access.user or not any(text in refused.error.message for text in NO_PASSWORD_SET):
-            raise
-    return connect(address, access.without_login())
 
 
 def ends_connection(error: bytes) -> bool:
@@ -124,8 +111,7 @@ class MonitorLink:
 
     def connect(self) -> Connection:
         """A new connection to the server, which the caller closes."""
-        connect = partial(PatientConnection, on_connect=partial(setattr, self, "is_accepting"))
-        connection = connect_leniently(self.address, self.access, connect)
+        connection = PatientConnection(self.address, self.access, partial(setattr, self, "is_accepting"))
         self.clients = (*self.clients, client_address(connection))[-OWN_CLIENTS_KEPT:]
         return connection
 

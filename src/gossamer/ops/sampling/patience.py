@@ -18,11 +18,15 @@ if TYPE_CHECKING:
 CONNECT_TIMEOUT_S: Final = 2.0
 
 
+class MonitorConnection(Connection):
+    warns_of_unused_password = False  # one password may cover many targets, and `no-password` reports it
+
+
 def connect_briefly(address: Address, access: Access) -> Connection:
-    return Connection(address, access, CONNECT_TIMEOUT_S)
+    return MonitorConnection(address, access, CONNECT_TIMEOUT_S)
 
 
-class PatientConnection(Connection):
+class PatientConnection(MonitorConnection):
     """Waits CONNECT_TIMEOUT_S to be accepted, and tells `on_connect` whether it was. Each reply may take PATIENCE_S."""
 
     def __init__(

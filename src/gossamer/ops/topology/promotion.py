@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal
 
+from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused, Unreachable, Word, text_of
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.inquiries import ServerInfo
@@ -20,6 +21,7 @@ from gossamer.ops.common.waiting import attempts, wait_for
 
 MANUAL_FAILOVER_S: Final = 6.0  # cluster nodes give up a manual failover after 5 s
 ONLINE_WITHIN_S: Final = 2.0  # a primary waits for the first acknowledgement, which is sent every second
+CLOCK_PRECISION_S: Final = 0.01  # of a server's timeouts
 GRACE_S: Final = 1.0  # for a server to notice that its FAILOVER has timed out
 
 
@@ -63,6 +65,7 @@ def hand_over_directly(session: Session, primary: InspectedServer, successor: In
     await_small_lag(session, primary, successor)
     address, wait_s = address_for_peers(successor), session.options.wait_s
     words: list[Word] = ["FAILOVER", "TO", address.host, address.port, "TIMEOUT", int(wait_s * 1000)]
+    deadline_s = runtime.monotonic() + wait_s - CLOCK_PRECISION_S
     try:
         send_failover(primary, words)
     except Refused as error:
@@ -71,8 +74,12 @@ def hand_over_directly(session: Session, primary: InspectedServer, successor: In
             raise Stop(f"[ERR] {primary} cannot hand over: {reason} ({error})") from None
         raise
     wait_for_handover(session, primary, successor.address)
-    if not status_of(successor).is_primary:
+    has_timed_out = runtime.monotonic() >= deadline_s
+    if status_of(successor).is_primary:
+        return
+    if has_timed_out:
         raise Stop(f"[ERR] {successor} did not catch up within {wait_s:.0f} s: nothing has changed.")
+    raise Stop(f"[ERR] {primary} has aborted the failover to {successor}: its log says why.")
 
 
 def has_stopped(session: Session, address: Address, access: Access) -> bool:

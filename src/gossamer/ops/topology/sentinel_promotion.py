@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, address_in, pairs, text_of
 from gossamer.ops.common.discovery import as_list, read_sentinel
-from gossamer.ops.common.errors import NO_HINT
+from gossamer.ops.common.errors import NO_HINT, ErrorCause
 from gossamer.ops.common.inquiries import ServerInfo, info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
@@ -53,6 +53,8 @@ def run_id_of(server: ServerInfo) -> str | None:
 def monitored_primary(opened: OpenSystem, address: Address) -> InspectedServer:
     """The Sentinels' primary, if it can hand over. Raises Stop."""
     primary = opened.find(address)
+    if opened.is_refusing(address) or opened.causes.get(address) is ErrorCause.OTHER_SERVER:
+        raise Stop(f"[ERR] The primary {opened.why_absent(address)}", cause=opened.causes[address])
     if primary is None or status_of(primary).guard == "outdated":
         problem = "is outdated (safe-start-guard)" if primary else "does not answer"
         raise Stop(

@@ -17,7 +17,7 @@ from typing import Final
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover, is_other_process
 from gossamer.ops.common.errors import ErrorCause, NeedsOperator
 from gossamer.ops.common.inquiries import databases_of, info_of
 from gossamer.ops.common.replication import ReplicationStatus
@@ -316,9 +316,11 @@ class TrackedSystem:
         address, last = connection.address, self.monitored_history
         if status.replication_id == last:
             return True
-        if address not in known.members or (last and status.is_primary):
+        if address not in known.members or (last and status.is_primary) or connection.is_password_unused:
             with suppress(Unreachable):  # without any Sentinel, their last word counts
                 known = self.refreshed()
+        if any(is_other_process(connection, node) for node in self.system.nodes() if node.address == address):
+            return False
         if address in known.primaries and status.is_primary:
             is_in_doubt = self.own_key and last not in (None, status.promoted_from)
             if is_in_doubt and self.probe(address, self.is_other_server, Connection):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from gossamer.ops.admin.failover.logins import lacks_password
 from gossamer.ops.admin.failover.plan import FailoverRun
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member
 from gossamer.ops.cluster.takeover import (
@@ -17,6 +18,7 @@ from gossamer.ops.cluster.takeover import (
 )
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.commands import tool_command
+from gossamer.ops.common.errors import foremost_cause
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop
 from gossamer.ops.common.system_nodes import InspectedServer, OpenSystem
@@ -33,6 +35,12 @@ def choose_replica(run: FailoverRun, opened: OpenSystem) -> InspectedServer:
     if wanted is None:
         primary = opened.find(shard.primary.address) or opened.servers[0]
         replicas = [server for server in opened.servers if server.node.primary == str(shard.primary.address)]
+        if not replicas and opened.absent:
+            lines = [f"{primary} has no replica that could take over."]
+            lines += [opened.why_absent(node.address) for node, _ in opened.absent]
+            raise Stop(
+                "\n".join(f"[ERR] {line}" for line in lines), cause=foremost_cause(opened.causes.values())
+            )
         successor = best_replica(run.session, primary, replicas, is_final=not opened.system.sentinels)
     elif (named := opened.find(wanted)) is not None:
         refuse_non_member(named, opened.primaries())
@@ -42,6 +50,9 @@ def choose_replica(run: FailoverRun, opened: OpenSystem) -> InspectedServer:
         reason = next((f" ({text})" for node, text in opened.absent if node.address == wanted), "")
         known = ", ".join(str(node.address) for node in shard.replicas if opened.find(node.address)) or "none"
         raise Stop(f"[ERR] {wanted} is not a reachable replica{reason}; reachable replicas are: {known}")
+    for node, _ in opened.absent:
+        if opened.is_refusing(node.address):
+            run.session.print_error(f"warning: {opened.why_absent(node.address)}")
     check_rejections(run, successor)
     return successor
 
@@ -52,6 +63,7 @@ def best_replica(
     """The replica to which a running primary hands over. The choice is not final if Sentinels make their own."""
     if not replicas:
         raise Stop(f"[ERR] {primary} has no replica that could take over.")
+    replicas = [each for each in replicas if not lacks_password(each, primary)] or replicas
     choice = choose_successor(replicas, read_candidate, True, bool(quorum_of(primary).group))
     if not (is_final or choice.objection):
         return choice.best

@@ -9,6 +9,7 @@ from gossamer.ops.admin.failover.candidates import (
     require_stopped,
     warn_of_discarded_writes,
 )
+from gossamer.ops.admin.failover.logins import check_logins
 from gossamer.ops.admin.failover.plan import FailoverRun, NothingToDo, Plan, Plans
 from gossamer.ops.admin.failover.roles import report_promotion
 from gossamer.ops.cluster.best_copy import refuse_worse_copy
@@ -68,6 +69,7 @@ def plan_handover(run: FailoverRun, view: ClusterView, primary: Member, successo
     is_forced = run.request.force and not status_of(successor).is_linked
     if not is_forced:
         refuse_guarded(session, primary, successor)
+        check_logins(run, primary, successor, replicas)
     is_member = quorum_of(successor).is_member
     if not is_member:  # a member fetches what it lacks
         refuse_worse_copy(successor if is_forced else primary, [primary, *replicas])

@@ -17,6 +17,7 @@ from gossamer.ops.admin.failover.interrupted import (
 )
 from gossamer.ops.admin.failover.journal import Attempt
 from gossamer.ops.admin.failover.last_handover import left_by_handover, replicas_of
+from gossamer.ops.admin.failover.logins import check_logins
 from gossamer.ops.admin.failover.plan import FailoverRun, Plan, Plans, already_primary
 from gossamer.ops.admin.failover.quorum import election_plans
 from gossamer.ops.admin.failover.roles import (
@@ -233,6 +234,7 @@ def plan_handover(
     # Replicas of replicas keep their primary.
     others = [server for server in replicas_of(opened, primary) if server is not successor]
     refuse_worse_copy(primary, [successor, *others])
+    check_logins(run, primary, successor, others, sends_failover=True)
     followers = [primary, *others]
 
     def hand_over() -> Address:

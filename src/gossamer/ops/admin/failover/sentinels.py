@@ -16,6 +16,7 @@ from gossamer.ops.admin.failover.candidates import (
 )
 from gossamer.ops.admin.failover.interrupted import check_step_down
 from gossamer.ops.admin.failover.journal import Attempt
+from gossamer.ops.admin.failover.logins import check_logins
 from gossamer.ops.admin.failover.plan import FailoverRun, Plan, Plans, already_primary
 from gossamer.ops.admin.failover.roles import report_promotion, save_role, send_replicaof
 from gossamer.ops.cluster.best_copy import refuse_worse_copy
@@ -174,6 +175,7 @@ def choose_replica_in_sync(run: FailoverRun, opened: OpenSystem) -> InspectedSer
     primary = monitored_primary(opened, address)
     replica = choose_replica(run, opened)
     refuse_guarded(run.session, primary, replica)
+    check_logins(run, primary, replica, [each for each in opened.servers if each is not primary])
     if not wait_for_work(run.session, lambda: status_of(replica).is_in_sync, [primary, replica]):
         raise Stop(f"[ERR] {replica} is not in sync with {address}: nothing has changed.")
     await_small_lag(run.session, primary, replica)
