@@ -28,9 +28,9 @@ def exported_password(monkeypatch):
     monkeypatch.setenv("REDISCLI_AUTH", WORD)
 
 
-def ask(server, *words, password=WORD):
+def ask(server, *words):
     with server.client() as client:
-        client.call("AUTH", password)
+        client.call("AUTH", WORD)
         return client.call(*words).plain()
 
 
@@ -121,7 +121,8 @@ def test_failover_prefers_a_replica_with_the_password_and_warns_of_one_that_coul
 
 
 def test_a_replica_that_refuses_the_login_is_not_called_silent():
-    with replicated("gossamer", PASSWORD, ["--requirepass", "other", *MASTERAUTH]) as (primary, replica):
+    with replicated("gossamer", PASSWORD, PASSWORD + MASTERAUTH) as (primary, replica):
+        ask(replica, "CONFIG", "SET", "requirepass", "other")
         for words in (
             ["failover", primary],
             ["config", "set", primary, "hz", 11],

@@ -48,6 +48,8 @@ def network(own, **others):
     hosts = {HERE: own, **others}
 
     class Server(AbstractContextManager):
+        is_password_unused = False
+
         def __init__(self, address, access):
             if address.host not in hosts:
                 raise Unreachable(address, "Name or service not known")
