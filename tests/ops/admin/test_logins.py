@@ -6,7 +6,9 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from gossamer.ops.common.client import Connection, LoginRefused
-from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.discovery import discover
+from gossamer.ops.common.targets import Access, Address, parse_target
+from gossamer.ops.topology.tracking import OtherSystem, tracked
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.sentinels import NAME, SentinelGroup
@@ -215,4 +217,7 @@ def test_another_server_without_a_password_at_the_sentinels_address_is_not_chang
         assert "unrelated server" in fails("config", "set", url, "hz", 11, "--yes")
         assert "unrelated server" in fails("failover", url, "--yes")
         fails("keys", "delete", url, "key", "--yes")
+        target = parse_target(url, Access(password=WORD))
+        with pytest.raises(OtherSystem):  # `restore` relies on this alone, and retries for 45 s
+            Connection(reported, tracked(target, system=discover(target)).access)
         assert do(local, "GET key") == b"1" and do(local, "CONFIG GET hz")[1] == b"10"
