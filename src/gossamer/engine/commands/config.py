@@ -159,10 +159,8 @@ def reset_statistics(engine: Engine) -> None:
     state.evicted_keys = 0
     state.defrag_hits = state.defrag_misses = state.defrag_us = 0
     state.lazyfree.freed_objects = 0
-    for command in engine.commands.by_name.values():
+    for command in engine.commands.requested():
         reset_command(command)
-        for subcommand in command.subcommands.values():
-            reset_command(subcommand)
 
 
 def reset_command(command: Command) -> None:

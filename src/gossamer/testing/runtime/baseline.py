@@ -84,6 +84,7 @@ class Baseline:
         for log in (engine.logs.slow, engine.logs.large_requests, engine.logs.large_replies):
             log.records, log.next_number = [], 0
         reset_statistics(engine)
+        engine.commands.found = None
         engine.state.forget_changes(engine.state.dirty)
         engine.state.has_had_streams = False
         for owner, name, value in self.values:
