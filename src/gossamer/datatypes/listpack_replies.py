@@ -7,7 +7,7 @@ and RESP, and nothing else.
 from typing import Final
 
 from librt.strings import BytesWriter, write_i16_le, write_i32_le
-from mypy_extensions import i16, i32, i64
+from mypy_extensions import i32, i64
 
 from gossamer.base.decimals import ZEROS, eight_digits
 from gossamer.base.intrinsics import double_bits, write_number, write_span
@@ -32,13 +32,13 @@ def write_head(out: BytesWriter, size: i64) -> None:
     else:
         out.append(36)
         out.write(format_int(size))
-        write_i16_le(out, i16(_CRLF))
+        write_i16_le(out, _CRLF)
 
 
 def write_bulk(out: BytesWriter, element: bytes) -> None:
     write_head(out, len(element))
     out.write(element)
-    write_i16_le(out, i16(_CRLF))
+    write_i16_le(out, _CRLF)
 
 
 def write_integer_bulk(out: BytesWriter, value: i64) -> None:
@@ -56,14 +56,14 @@ def write_integer_bulk(out: BytesWriter, value: i64) -> None:
         return
     write_head(out, decimal_bytes(value))
     write_decimal(out, value)
-    write_i16_le(out, i16(_CRLF))
+    write_i16_le(out, _CRLF)
 
 
 def write_bulk_span(out: BytesWriter, data: bytes, start: i64, stop: i64) -> None:
     """A range as one bulk string."""
     write_head(out, stop - start)
     write_span(out, data, start, stop)
-    write_i16_le(out, i16(_CRLF))
+    write_i16_le(out, _CRLF)
 
 
 def write_entry(out: BytesWriter, lp: bytes, pos: i64) -> i64:

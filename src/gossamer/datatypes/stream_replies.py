@@ -6,7 +6,7 @@ Knows the node format and the protocol, and nothing else. Both protocol versions
 from typing import Final
 
 from librt.strings import BytesWriter, write_i16_le
-from mypy_extensions import i16, i64
+from mypy_extensions import i64
 
 from gossamer.base.numbers import decimal_bytes, format_int, write_decimal
 from gossamer.datatypes import listpack
@@ -30,7 +30,7 @@ def write_id(out: BytesWriter, milliseconds: int, sequence: int) -> None:
     write_decimal(out, upper)
     out.append(45)
     write_decimal(out, lower)
-    write_i16_le(out, i16(_CRLF))
+    write_i16_le(out, _CRLF)
 
 
 def write_entry(out: BytesWriter, cursor: NodeCursor) -> None:
@@ -41,7 +41,7 @@ def write_entry(out: BytesWriter, cursor: NodeCursor) -> None:
     write_id(out, cursor.milliseconds, cursor.sequence)
     out.append(42)
     out.write(format_int(2 * pairs))
-    write_i16_le(out, i16(_CRLF))
+    write_i16_le(out, _CRLF)
     pos: i64 = cursor.values_at
     if cursor.flags & ENTRY_SAME_FIELDS:
         field: i64 = cursor.fields_at

@@ -45,8 +45,7 @@ def _write_packed(reply: ReplyWriter, pairs: bytes, start: i64, count: i64, reve
     while count > 0:
         if form == NESTED_PAIRS:
             reply.array(2)
-        write_entry(reply.out, pairs, position)
-        score_at: i64 = position + listpack.entry_bytes(pairs, position)
+        score_at = write_entry(reply.out, pairs, position)
         if form != MEMBERS:
             reply.double(packed_score_at(pairs, score_at))
         count -= 1

@@ -67,14 +67,18 @@ def value_at(
 ) -> tuple[object, i64]:
     size: i64 = len(data)
     number: i64 = 0
+    byte: i64 = 0
     at: i64 = start + 1
-    while at < size and at - start <= DIGITS_MAX and 48 <= data[at] <= 57:
-        number = number * 10 + i64(data[at]) - 48
+    while at < size:
+        byte = data[at]
+        if byte < 48 or byte > 57 or at - start > DIGITS_MAX:
+            break
+        number = number * 10 + byte - 48
         at += 1
     if at + 1 >= size:
         return None, -1
     kind: i64 = data[start]
-    if at == start + 1 or kind == 43 or kind == 44 or data[at] != 13 or data[at + 1] != 10:  # + ,
+    if byte != 13 or at == start + 1 or kind == 43 or kind == 44 or data[at + 1] != 10:  # + ,
         return line_at(data, start, dialect, encoding, errors)
     at += 2
     if kind == 36:  # $
