@@ -88,7 +88,7 @@ def is_in_heap(heap: Heap, address: int) -> bool:
 def matrices_grow_without_a_copy_and_touch_only_their_new_rows(heap: Heap) -> None:
     import numpy as np
 
-    from gossamer.keyspace.free_blocks import COPIED_MAX_BYTES
+    from gossamer.base.growth import COPIED_MAX_BYTES
     from gossamer.modules.search.arguments import Arguments
     from gossamer.modules.search.vectors.field import parse_options
     from gossamer.modules.search.vectors.space import Space
@@ -110,10 +110,30 @@ def matrices_grow_without_a_copy_and_touch_only_their_new_rows(heap: Heap) -> No
         assert (matrix[:1000] == np.arange(1000)[:, None]).all()
 
 
+def a_table_grows_without_a_copy(heap: Heap) -> None:
+    from gossamer.base.build import compiled
+    from gossamer.base.growth import COPIED_MAX_ITEMS
+    from gossamer.datatypes.arena import Arena
+    from gossamer.datatypes.packed_table import PackedTable
+
+    table, arena = PackedTable(0), Arena()
+    for number in range(2 * COPIED_MAX_ITEMS):
+        table.grow()
+        assert table.hold(number) == arena.add(b"%d" % number) == number
+    assert table.overflow.objects == list(range(arena.count)) and len(table.buckets) == arena.count + 1
+    assert all(arena.get(number) == b"%d" % number for number in range(arena.count))
+    for items in (table.buckets, table.overflow.objects):
+        array = ctypes.c_size_t.from_address(id(items) + list.__basicsize__ - 16).value  # `ob_item`
+        assert not is_in_heap(heap, array) and sys.getsizeof(items) < 10 * len(items)
+    if compiled():
+        assert not is_in_heap(heap, ctypes.addressof(ctypes.c_char.from_buffer(arena.locations)))
+        assert sys.getsizeof(arena.locations) < 10 * arena.count
+
+
 def a_graph_grows_without_a_copy(heap: Heap) -> None:
     import numpy as np
 
-    from gossamer.keyspace.free_blocks import COPIED_MAX_BYTES
+    from gossamer.base.growth import COPIED_MAX_BYTES
     from gossamer.modules.search.arguments import Arguments
     from gossamer.modules.search.vectors.field import parse_options
     from gossamer.modules.search.vectors.graph import Graph

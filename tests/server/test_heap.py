@@ -43,6 +43,10 @@ def test_small_holes_make_no_long_list() -> None:
     run_trial("small_holes_make_no_long_list")
 
 
+def test_a_table_grows_without_a_copy() -> None:
+    run_trial("a_table_grows_without_a_copy")
+
+
 def test_a_graph_grows_without_a_copy() -> None:
     pytest.importorskip("faiss")
     run_trial("a_graph_grows_without_a_copy")

@@ -20,6 +20,7 @@ from typing import Any, Final, final
 from librt.strings import BytesWriter
 from mypy_extensions import i64
 
+from gossamer.base.growth import COPIED_MAX_BYTES, move_buffer_to_mapping
 from gossamer.base.intrinsics import (
     copy_span,
     cut,
@@ -164,6 +165,8 @@ class Arena:
             handle = self.handles
             if handle & 15 == 0:
                 self.locations += _NEW_LOCATIONS
+                if handle * LOCATION_BYTES == COPIED_MAX_BYTES:
+                    move_buffer_to_mapping(self.locations)
             self.handles += 1
         self.fill(handle, self.allocate_cell(handle, cell_bytes(len(value))), value)
         return handle

@@ -6,6 +6,7 @@ from librt.strings import BytesWriter
 from librt.vecs import append, pop, vec
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.growth import COPIED_MAX_ITEMS, move_list_to_mapping
 from gossamer.base.intrinsics import detached, lent, write_span
 from gossamer.datatypes.value import heap_bytes
 
@@ -36,6 +37,8 @@ class OverflowStore:
             self.objects[number] = held
             return number
         self.objects.append(held)
+        if self.count == COPIED_MAX_ITEMS:
+            move_list_to_mapping(self.objects)
         return self.count - 1
 
     def replace(self, number: i64, held: object) -> i64:

@@ -29,6 +29,7 @@ from librt.vecs import vec
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.build import compiled
+from gossamer.base.growth import COPIED_MAX_ITEMS, move_list_to_mapping
 from gossamer.base.intrinsics import (
     cut,
     hash_of,
@@ -568,6 +569,8 @@ class PackedTable:
             sides[number] = hash_of(self.key_at(bucket, entry)) & bit
         self.bytes_used += heap_bytes(0) + 8
         self.buckets.append(b"")
+        if len(self.buckets) == COPIED_MAX_ITEMS:
+            move_list_to_mapping(self.buckets)
         out = BytesWriter()
         self.set_half(self.split, bucket, sides, 0, out)
         self.set_half(self.split + bit, bucket, sides, bit, out)

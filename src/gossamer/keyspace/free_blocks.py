@@ -14,10 +14,6 @@ from gossamer.base.intrinsics import heap_copy
 
 REGION_SHIFT: Final = 18  # 256 KiB, which has room for only a few large free blocks
 BLOCKS_PER_STEP: Final = 256
-# glibc gives a block of MAPPED_BYTES a mapping of its own, unless the heap has room for it. The block keeps that when
-# it shrinks again, and then grows without a copy. A growing block is moved there once it has COPIED_MAX_BYTES.
-MAPPED_BYTES: Final = 33 << 20
-COPIED_MAX_BYTES: Final = 256 << 10
 
 # Both bypass glibc's cache of small blocks. Sorting stops at a block of exactly the requested size, such as the one
 # that the last request left, so one size would not do.

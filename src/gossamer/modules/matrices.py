@@ -6,7 +6,7 @@
 from contextlib import suppress
 from typing import Any, Final
 
-from gossamer.keyspace.free_blocks import COPIED_MAX_BYTES, MAPPED_BYTES
+from gossamer.base.growth import COPIED_MAX_BYTES, MAPPED_BYTES
 
 SPARE_MAX_BYTES: Final = 4 << 20  # limits the pages that shrinking returns at once
 

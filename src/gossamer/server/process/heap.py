@@ -16,7 +16,8 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Any, Final
 
-from gossamer.keyspace.free_blocks import MAPPED_BYTES, sort_free_blocks
+from gossamer.base.growth import MAPPED_BYTES
+from gossamer.keyspace.free_blocks import sort_free_blocks
 
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3

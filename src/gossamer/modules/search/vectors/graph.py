@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from gossamer.keyspace.free_blocks import COPIED_MAX_BYTES
+from gossamer.base.growth import COPIED_MAX_BYTES
 from gossamer.keyspace.garbage import Pages
 from gossamer.modules.search.vectors.options import SearchWidth, VectorOptions
 from gossamer.modules.search.vectors.space import Array, Space
