@@ -272,6 +272,8 @@ def test_c_code_makes_only_the_system_calls_that_the_architecture_lists() -> Non
     }
     assert found == {
         *[("intrinsics.h", name) for name in ("recv", "send", "sendmsg")],
+        *[("socket_calls.c", name) for name in ("recv", "send", "sendmsg", "clock_gettime")],
+        ("socket_calls.c", "send_all"),  # a function of its own
         *[("lua_watch.h", name) for name in ("sigaction", "timer_create", "timer_delete", "timer_settime")],
     }
 
