@@ -12,6 +12,7 @@ import pytest
 
 from gossamer.ops import diagnosis
 from gossamer.ops.diagnosis import evaluator, registry, rules
+from gossamer.ops.diagnosis.recovery import absent_primary, situation
 from gossamer.ops.diagnosis.registry import KINDS, RETIRED_KINDS, RULES
 from support.tools import finding_page
 
@@ -23,7 +24,7 @@ def calls_in(path):
     return [node for node in ast.walk(ast.parse(path.read_text("utf-8"))) if isinstance(node, ast.Call)]
 
 
-def test_each_kind_is_declared_once_in_a_module_of_rules():
+def test_each_kind_is_declared_once():
     declared = [
         call.args[0].value for path in SOURCES for call in calls_in(path) if ast.unparse(call.func) == "Kind"
     ]
@@ -36,17 +37,24 @@ def test_every_kind_of_the_last_release_is_declared_or_retired():
     assert len(released) > 100 and set(released) - {*KINDS, *RETIRED_KINDS} == set()
 
 
-def test_a_finding_leads_only_to_kinds_that_exist():
-    named = {
+def test_no_kind_is_compared_with_a_text():
+    """The type check rejects a text that is passed as a kind, but not one that is compared with a kind."""
+    topologies = {"single", "replication", "sentinel", "cluster"}  # a system has a `kind` too
+    compared = {
         node.value
-        for path in SOURCES
-        for call in calls_in(path)
-        for keyword in call.keywords
-        if keyword.arg in ("leads_to", "replaces")
-        for node in ast.walk(keyword.value)
+        for path in [*SOURCES, *Path(diagnosis.__file__).parent.with_name("doctor").glob("*.py")]
+        for comparison in ast.walk(ast.parse(path.read_text("utf-8")))
+        if isinstance(comparison, ast.Compare) and ast.unparse(comparison.left).endswith(".kind")
+        for node in ast.walk(comparison)
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     }
-    assert named and named - set(KINDS) == set()
+    assert compared == topologies
+
+
+def test_the_planner_and_the_consequences_name_kinds_by_value():
+    named = [*absent_primary.NO_AUTOMATIC_FAILOVER, *situation.UNLINKED]
+    named += [replaced for kind in KINDS for replaced in kind.replaces]
+    assert {type(kind) for kind in named} == {type(KINDS[0])}
 
 
 def test_nothing_edits_the_words_of_a_finding_or_a_step():

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding
+from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding, Kind
 from gossamer.ops.diagnosis.groups import likeness
 from gossamer.ops.sampling.samples import Sample
 
@@ -30,7 +30,7 @@ def alike(causes: Iterable[Cause]) -> list[tuple[list[Finding], list[Finding]]]:
 def causes_first(findings: Sequence[Finding]) -> list[Finding]:
     """Sort findings by their severity, but put a cause before its consequences."""
     ranked = sorted(findings, key=lambda finding: SEVERITIES.index(finding.severity))
-    causes: dict[tuple[str, str], list[int]] = {}  # their positions, by the system and kind of a consequence
+    causes: dict[tuple[str, Kind], list[int]] = {}  # their positions, by the system and kind of a consequence
     for index, finding in enumerate(ranked):
         if finding.severity != NOTICE:
             for kind in finding.leads_to:
@@ -62,7 +62,7 @@ def by_cause(findings: Sequence[Finding], sample: Sample) -> list[Cause]:
     """Group the findings of one system, which are in the order of `causes_first`, under their first causes."""
     shards = {node.address: node.shard for node in sample.nodes}
     causes: list[Cause] = []
-    explanations: dict[str, list[Explanation]] = {}  # by the kind of a consequence
+    explanations: dict[Kind, list[Explanation]] = {}  # by the kind of a consequence
     for finding in findings:
         shard = shards.get(finding.place.server, 0)
         cause = explaining_cause(finding, shard, explanations.get(finding.kind, []))

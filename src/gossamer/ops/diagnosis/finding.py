@@ -26,10 +26,11 @@ IsWorse = Callable[[str, str], bool]  # takes the former value of a setting and 
 
 
 class Kind(str):
-    """The stable name of a sort of finding, for programs and for `--ignore`. Declare each once, beside its rule."""
+    """The stable name of a sort of finding, for programs and for `--ignore`. Declare each once, beside its rule or in
+    `kinds.py`, and refer to it by that value, so that a misspelling fails the type check."""
 
     description: str
-    replaces: tuple[str, ...]
+    replaces: tuple[Kind, ...]
     caused_by: Mapping[str, IsWorse]
 
     def __new__(
@@ -37,7 +38,7 @@ class Kind(str):
         name: str,
         description: str,
         *,
-        replaces: Iterable[str] = (),
+        replaces: Iterable[Kind] = (),
         caused_by: Mapping[str, IsWorse] | None = None,
     ) -> Self:
         """`description` is the kind's row in the manual: one or two sentences of Markdown.
@@ -94,7 +95,7 @@ class Finding:
     explains: tuple[
         str, ...
     ] = ()  # error codes, such as OOM, that need no finding of their own in its system
-    leads_to: tuple[str, ...] = ()  # the kinds of its consequences, which are listed after it in its system
+    leads_to: tuple[Kind, ...] = ()  # the kinds of its consequences, which are listed after it in its system
     is_lower_bound: bool = False  # it may have begun before `since`
     steps: Sequence[Step] = ()  # how to repair this fault alone
     variant: str = ""  # tells the titles of one kind apart: findings of one variant are shown as a group

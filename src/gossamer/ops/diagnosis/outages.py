@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.best_copy import replicas_of
+from gossamer.ops.diagnosis.finding import Kind
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, NodeSample, Sample
 from gossamer.ops.sampling.sentinel_views import sentinel_view
@@ -20,7 +22,7 @@ class Outage:
     since: float
     is_lower_bound: bool
     explains: tuple[str, ...] = ()
-    leads_to: tuple[str, ...] = ()
+    leads_to: tuple[Kind, ...] = ()
 
 
 def outage_of(node: NodeSample, sample: Sample) -> Outage:
@@ -31,7 +33,10 @@ def outage_of(node: NodeSample, sample: Sample) -> Outage:
     is_lower_bound = not unlinked  # a Sentinel begins its count again at a failover
     if replicas or node.slots:
         return Outage(
-            since, is_lower_bound, ("READONLY", "CLUSTERDOWN"), ("cut-off", "readonly", "cluster-down")
+            since,
+            is_lower_bound,
+            ("READONLY", "CLUSTERDOWN"),
+            (kinds.CUT_OFF, kinds.READONLY, kinds.CLUSTER_DOWN),
         )
     return Outage(since, is_lower_bound)
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
 from gossamer.ops.common.console import printable
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Action
 from gossamer.ops.diagnosis.causes import Cause, by_cause
 from gossamer.ops.diagnosis.finding import NOTICE, Finding
@@ -102,7 +103,7 @@ def plans_of(
     by_system: dict[str, list[Finding]] = {}
     for finding in serious:
         by_system.setdefault(finding.place.system, []).append(finding)
-    down_since = {finding.place.server: finding.since for finding in serious if finding.kind == "down"}
+    down_since = {finding.place.server: finding.since for finding in serious if finding.kind == kinds.DOWN}
     reached_at = {address: seed for each in sample.systems for address, seed in each.reached_at.items()}
     tables: dict[str, dict[str, ServerFacts]] = {system: {} for system in by_system}
     for node in sample.nodes:

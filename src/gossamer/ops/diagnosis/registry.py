@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from importlib import import_module
 from typing import Final
 
-from gossamer.ops.diagnosis import rules
+from gossamer.ops.diagnosis import kinds, rules
 from gossamer.ops.diagnosis.finding import Kind
 from gossamer.ops.diagnosis.rule import Rule
 
@@ -22,9 +22,10 @@ RETIRED_KINDS: Final = (
 
 
 def declared_values() -> list[object]:
-    """The global values of all modules of `rules/`. One that several modules import is listed once."""
+    """The global values of `kinds.py` and all modules of `rules/`. One that several modules import is listed once."""
     names = [f"{rules.__name__}.{module.name}" for module in pkgutil.iter_modules(rules.__path__)]
-    return list({id(value): value for name in names for value in vars(import_module(name)).values()}.values())
+    modules = [kinds, *map(import_module, names)]
+    return list({id(value): value for module in modules for value in vars(module).values()}.values())
 
 
 def rules_among(values: Iterable[object]) -> list[Rule]:

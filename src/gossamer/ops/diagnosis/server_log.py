@@ -12,7 +12,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
+from gossamer.ops.diagnosis.finding import Kind
 from gossamer.ops.diagnosis.server_view import RECENT_S, Server
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.client_list import client_fields
@@ -35,9 +37,9 @@ WRITE_FAILURE: Final = (
 )
 HANDSHAKE_FAILURE: Final = "Error accepting a client connection"
 CLOSINGS: Final = {
-    "output-limit": "Client .*overcoming of output buffer limits",
-    "query-limit": "(Client .*)?Closing client that reached max query buffer length",
-    "evicted-clients": "Evicting client",
+    kinds.OUTPUT_LIMIT: "Client .*overcoming of output buffer limits",
+    kinds.QUERY_LIMIT: "(Client .*)?Closing client that reached max query buffer length",
+    kinds.EVICTED_CLIENTS: "Evicting client",
 }
 # The course of a process, for `logged_runs.py`.
 START: Final = r"oO0OoO0OoO0Oo \w+ is starting"
@@ -198,7 +200,7 @@ def log_name(server: Server) -> str:
     return "its log" if path is None else f"its log ({path or 'standard output'})"
 
 
-def closed_clients(server: Server, kind: str) -> list[ClosedClient]:
+def closed_clients(server: Server, kind: Kind) -> list[ClosedClient]:
     """The clients that were recently disconnected for the limit of this kind of finding, the newest first."""
     return [closed_client(line) for line in recent_lines(server, CLOSINGS[kind], RECENT_S)]
 

@@ -192,7 +192,7 @@ class Server:
         since: float = 0.0,
         is_lower_bound: bool = False,
         explains: Iterable[str] = (),
-        leads_to: Iterable[str] = (),
+        leads_to: Iterable[Kind] = (),
         variant: str = "",
         facts: Iterable[object] = (),
     ) -> Finding:

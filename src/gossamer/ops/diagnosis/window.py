@@ -6,7 +6,7 @@ from collections import deque
 from typing import Any, Final, TypeVar, cast
 
 from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.finding import Finding, Place
+from gossamer.ops.diagnosis.finding import Finding, Kind, Place
 from gossamer.ops.sampling.samples import OWN, SENTINEL, NodeSample, Sample
 from gossamer.ops.sampling.setting_changes import RecentSettings, all_settings
 
@@ -39,7 +39,7 @@ class Window:
             self.memories[sort] = sort()
         return cast(Memory, self.memories[sort])
 
-    def has_finding(self, kind: str, place: Place) -> bool:
+    def has_finding(self, kind: Kind, place: Place) -> bool:
         """Whether an earlier rule has reported this."""
         return any(each.kind == kind and each.place == place for each in self.findings)
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.errors import NO_LISTENER
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AwaitFailover, Condition, RunDoctor, Stop
 from gossamer.ops.diagnosis.best_copy import (
     is_member,
@@ -38,7 +39,7 @@ from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, UNKNOWN, NodeSample
 
 HEARD_WITHIN_S: Final = 15  # by default, a primary pings its replicas every 10 s
-NO_AUTOMATIC_FAILOVER: Final = ("no-quorum", "sentinel-commands", "sentinel-login")
+NO_AUTOMATIC_FAILOVER: Final = (kinds.NO_QUORUM, kinds.SENTINEL_COMMANDS, kinds.SENTINEL_LOGIN)
 
 
 def absent_primary_recovery(situation: Situation, primary: NodeSample) -> Recovery:
@@ -49,7 +50,7 @@ def absent_primary_recovery(situation: Situation, primary: NodeSample) -> Recove
     places = situation.places_of(primary, *replicas)
     return Recovery(
         absent_primary_steps(situation, primary, replicas),
-        kinds=("down", "failover-blocked", *UNLINKED, *NO_AUTOMATIC_FAILOVER),
+        kinds=(kinds.DOWN, kinds.FAILOVER_BLOCKED, *UNLINKED, *NO_AUTOMATIC_FAILOVER),
         places=[situation.place, *places] if situation.views else places,
     )
 
@@ -74,7 +75,9 @@ def hears_primary(replica: NodeSample) -> bool:
 
 
 def fails_over_automatically(situation: Situation, primary: NodeSample) -> bool:
-    if situation.finding("failover-blocked", primary) or situation.has_system_finding(*NO_AUTOMATIC_FAILOVER):
+    if situation.finding(kinds.FAILOVER_BLOCKED, primary) or situation.has_system_finding(
+        *NO_AUTOMATIC_FAILOVER
+    ):
         return False
     return situation.topology == "cluster" or bool(situation.views)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from gossamer.ops.common.commands import cli_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import (
     distinct_copies,
@@ -28,7 +29,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
     unshared_writes,
 )
 from gossamer.ops.diagnosis.recovery.situation import UNLINKED, Recovery, Situation
-from gossamer.ops.diagnosis.rules.replica_links import CUT_OFF, FullSync
+from gossamer.ops.diagnosis.rules.replica_links import FullSync
 from gossamer.ops.diagnosis.rules.roles import takes_writes
 from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
@@ -118,7 +119,7 @@ def is_fetching(situation: Situation, replica: NodeSample) -> bool:
 
     One whose login is refused can report a synchronization too. Only its primary tells the difference.
     """
-    finding = situation.finding(CUT_OFF, replica)
+    finding = situation.finding(kinds.CUT_OFF, replica)
     if finding is None or situation.sample.primary_of(replica) is None:
         return False
     return finding.fact(FullSync) is not None

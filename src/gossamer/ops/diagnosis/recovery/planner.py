@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
 from gossamer.ops.diagnosis.recovery.absent_primary import absent_primary_recovery
 from gossamer.ops.diagnosis.recovery.absent_servers import is_former_address, return_steps, unknown_role_steps
@@ -79,22 +80,22 @@ def recoveries_of(situation: Situation) -> Iterator[Recovery]:
     """All recoveries of a system. The promotions come first, because the others depend on `Situation.successors`."""
     returning = []
     for node in situation.nodes.values():
-        if not situation.finding("down", node):
+        if not situation.finding(kinds.DOWN, node):
             yield from running_primary_recoveries(situation, node)
         elif (
             not situation.topology and node.state == DEAD and (others := situation.servers_of_other_targets())
         ):
-            yield Recovery(unknown_role_steps(node, others), ["down"], [Place.of(node)])
+            yield Recovery(unknown_role_steps(node, others), [kinds.DOWN], [Place.of(node)])
         elif is_only_primary(situation, node):
             yield absent_primary_recovery(situation, node)
         elif not is_former_address(situation, node):
             returning.append(node)
-    if situation.has_system_finding("no-primary"):
+    if situation.has_system_finding(kinds.NO_PRIMARY):
         replicas = [node for node in situation.nodes.values() if node.status.is_replica]
-        yield Recovery(promotion_steps(situation, None, replicas), ["no-primary"], [situation.place])
+        yield Recovery(promotion_steps(situation, None, replicas), [kinds.NO_PRIMARY], [situation.place])
     yield from unlinked_replica_recoveries(situation)
     for node in returning:
-        yield Recovery(return_steps(situation, node), ["down"], [Place.of(node)])
+        yield Recovery(return_steps(situation, node), [kinds.DOWN], [Place.of(node)])
 
 
 def is_only_primary(situation: Situation, node: NodeSample) -> bool:
@@ -107,5 +108,5 @@ def running_primary_recoveries(situation: Situation, node: NodeSample) -> Iterat
     if node.role != PRIMARY or not node.fields:
         return
     yield from guarded_primary_recoveries(situation, node)
-    if refused := situation.finding("masterauth", node):  # its replica was not examined
-        yield Recovery(refused.steps, ["masterauth", *refused.leads_to], [Place.of(node)])
+    if refused := situation.finding(kinds.MASTERAUTH, node):  # its replica was not examined
+        yield Recovery(refused.steps, [kinds.MASTERAUTH, *refused.leads_to], [Place.of(node)])

@@ -6,13 +6,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.diagnosis.finding import Finding, Place
+from gossamer.ops.diagnosis import kinds
+from gossamer.ops.diagnosis.finding import Finding, Kind, Place
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.samples import NodeSample, Sample
 from gossamer.ops.sampling.sentinel_views import sentinel_view
 
 # The kinds of findings for a replica without a link.
-UNLINKED: Final = ("cut-off", "masterauth", "sync-loop", "sync-refused", "guarded")
+UNLINKED: Final = (kinds.CUT_OFF, kinds.MASTERAUTH, kinds.SYNC_LOOP, kinds.SYNC_REFUSED, kinds.GUARDED)
 
 
 @dataclass(frozen=True)
@@ -20,7 +21,7 @@ class Recovery:
     """Steps for the findings that have one of these kinds and one of these places."""
 
     steps: Sequence[Step]
-    kinds: Collection[str]
+    kinds: Collection[Kind]
     places: Collection[Place]
     is_urgent: bool = False  # even a notice becomes a warning
 
@@ -40,7 +41,7 @@ class Situation:
         self.topology = system.kind if system else ""  # empty if no server of the target has answered
         self.seeds = system.seeds if system else []
         self.nodes = {node.address: node for node in sample.nodes if node.system == name}
-        self.findings = {(str(finding.kind), finding.place): finding for finding in findings}
+        self.findings = {(finding.kind, finding.place): finding for finding in findings}
         self.views = [view for node in self.nodes.values() if (view := sentinel_view(node))]
         # The servers that the plan promotes, by the address of each server that is to follow one.
         self.successors: dict[str, NodeSample] = {}
@@ -51,14 +52,14 @@ class Situation:
     def places_of(self, *nodes: NodeSample) -> list[Place]:
         return [Place(self.name, (node.address,)) for node in nodes]
 
-    def finding(self, kind: str, node: NodeSample) -> Finding | None:
+    def finding(self, kind: Kind, node: NodeSample) -> Finding | None:
         return self.findings.get((kind, Place(self.name, (node.address,))))
 
     def findings_at(self, node: NodeSample) -> list[Finding]:
         return [finding for finding in self.findings.values() if finding.place.server == node.address]
 
-    def has_system_finding(self, *kinds: str) -> bool:
-        return any((kind, self.place) in self.findings for kind in kinds)
+    def has_system_finding(self, *wanted: Kind) -> bool:
+        return any((kind, self.place) in self.findings for kind in wanted)
 
     def servers_of_other_targets(self) -> list[NodeSample]:
         """The servers that may be parts of this system, although their own has forgotten a server that is down."""

@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from gossamer.ops.common.commands import Command, cli_command, restore_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import is_member, was_never_linked
 from gossamer.ops.diagnosis.finding import Finding
@@ -117,7 +118,7 @@ def without_foreign_commands(finding: Finding, suspects: Sequence[NodeSample]) -
         condition=Condition("own-primary", f"If you own {names}", primaries),
     )
     steps = []
-    if finding.kind == "no-password":  # without an incident, no plan asks the question
+    if finding.kind == kinds.NO_PASSWORD:  # without an incident, no plan asks the question
         steps = [step for each in suspects for step in release_steps(each, is_passwordless=True)]
     return replace(finding, steps=[*steps, confirm])
 

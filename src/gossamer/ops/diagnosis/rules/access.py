@@ -8,21 +8,15 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import Secret
 from gossamer.ops.common.key_names import name_text
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.sites import refuses_writes_as_standby, standby_writes_finding
 from gossamer.ops.diagnosis.server_view import NAMED, RECENT_S, Server, command_text, duration, of_application
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.acl_log import PERMISSIONS, TEXT_MAX, Denial, denials, may_be_monitoring
 from gossamer.ops.sampling.samples import REFUSED_UNTIL
-
-DENIED_LOGINS: Final = Kind(
-    "denied-logins", "Logins of a user fail repeatedly, or clients send a password to a server that has none."
-)
-DENIED_COMMANDS: Final = Kind(
-    "denied-commands", "An ACL user is repeatedly denied a command, a key or a channel."
-)
 
 REPEATED: Final = 3  # fewer are a person's typing errors
 UNLOGGED_LOGINS: Final = 6  # a tool that tries a password first fails a few times on a server without one
@@ -109,7 +103,7 @@ def logged_logins_finding(server: Server, severity: str, found: Sequence[Denial]
     first = found[0]
     return server.finding(
         severity,
-        DENIED_LOGINS,
+        kinds.DENIED_LOGINS,
         "Clients cannot log in" if severity == WARNING else "Logins were denied",
         f"{login_fault(server, first)}: WRONGPASS {history_text(server, found)}."
         + peer_difference(server, first.user, LOGIN_RULES),
@@ -118,7 +112,7 @@ def logged_logins_finding(server: Server, severity: str, found: Sequence[Denial]
         since=first.first_at,
         is_lower_bound=True,
         explains=["NOAUTH"] if severity == WARNING else [],
-        leads_to=["connection-churn"],
+        leads_to=[kinds.CONNECTION_CHURN],
     )
 
 
@@ -171,13 +165,13 @@ def counted_logins(server: Server) -> Iterator[Finding]:
         ]
     yield server.finding(
         WARNING,
-        DENIED_LOGINS,
+        kinds.DENIED_LOGINS,
         "Clients cannot log in",
         why,
         steps,
         who=server.senders(["auth"]),
         explains=["NOAUTH"],
-        leads_to=["connection-churn"],
+        leads_to=[kinds.CONNECTION_CHURN],
     )
 
 
@@ -210,7 +204,7 @@ def denied_commands(server: Server) -> Iterator[Finding]:
         steps = [granting_step(server, first)]
     yield server.finding(
         severity,
-        DENIED_COMMANDS,
+        kinds.DENIED_COMMANDS,
         "An ACL user lacks a permission" if severity == WARNING else "Commands of an ACL user were denied",
         why,
         steps,

@@ -8,10 +8,10 @@ from typing import Final
 from gossamer.base.peers import is_name
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, CopyDirectory, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.rules.departed_nodes import CLUSTER_VIEWS
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import PREVENT, SAVE, VERIFY, Step
@@ -22,10 +22,10 @@ ANNOUNCED: Final = Kind(
     "announced",
     "The cluster, the Sentinels or a replica name an address that does not answer, although its server runs. Or an "
     "unrelated server answers at the address of a member.",
-    replaces=("down",),
+    replaces=(kinds.DOWN,),
 )
 
-CONSEQUENCES: Final = ("cluster-down", "redirects")
+CONSEQUENCES: Final = (kinds.CLUSTER_DOWN, kinds.REDIRECTS)
 RUN_WITH_ALL_ADDRESSES: Final = "Run the doctor again with the present addresses of all nodes"
 KEEP_SETTINGS: Final = Step(
     "Put these settings into each node's configuration", Task("keep-settings"), phase=PREVENT
@@ -164,7 +164,7 @@ def moved_nodes_finding(system: SystemWindow, node: NodeSample) -> Finding:
         why,
         steps=steps,
         explains=("CLUSTERDOWN",),
-        leads_to=(*CONSEQUENCES, "cut-off", "cluster-bus"),
+        leads_to=(*CONSEQUENCES, kinds.CUT_OFF, kinds.CLUSTER_BUS),
         variant="moved",
     )
 
@@ -224,7 +224,7 @@ def alone_since_start(system: SystemWindow) -> Iterator[Finding]:
         if node.number("cluster_stats_messages_received") == 0:
             yield Finding(
                 CRITICAL,
-                CLUSTER_VIEWS,
+                kinds.CLUSTER_VIEWS,
                 Place.of(node),
                 "The other nodes are down, or their addresses have changed",
                 f"It has heard from no node since its start, and looks for them at {listed(dead)}.",

@@ -1,4 +1,4 @@
-"""The kinds for a server that serves nobody, and the rules for one that answers but is loading or paused."""
+"""The rules for a server that answers but is loading or paused."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
@@ -14,12 +15,10 @@ from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.client_list import clients_of
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 
-DOWN: Final = Kind("down", "A server accepts no connection, or does not answer.")
 LOGIN: Final = Kind(
     "login",
     "A server refuses the monitor's login, the TLS handshake fails, or the monitor cannot open connections.",
 )
-SLOW_ANSWERS: Final = Kind("slow-answers", "A server accepts connections, but takes seconds to answer.")
 BUSY_SCRIPT: Final = Kind("busy-script", "A script or a function blocks the server.")
 LOADING: Final = Kind("loading", "The server is loading its data.")
 PAUSED: Final = Kind(
@@ -74,7 +73,7 @@ def loading(server: Server) -> Iterator[Finding]:
         steps,
         since=server.our_time(began) if began else 0,
         explains=["LOADING"],
-        leads_to=["cut-off"],
+        leads_to=[kinds.CUT_OFF],
     )
 
 

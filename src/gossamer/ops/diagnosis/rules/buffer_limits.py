@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import size_text
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
 from gossamer.ops.diagnosis.recovery.sync_steps import disk_backlog_remedy, keeps_backlog_on_disk
 from gossamer.ops.diagnosis.rule import server_rule
@@ -17,21 +17,6 @@ from gossamer.ops.diagnosis.server_view import NAMED, Server, command_text, dura
 from gossamer.ops.diagnosis.steps import Step
 
 OUTPUT_SETTING: Final = "client-output-buffer-limit"
-OUTPUT_LIMIT: Final = Kind(
-    "output-limit",
-    "Clients were disconnected by `client-output-buffer-limit`.",
-    caused_by={OUTPUT_SETTING: is_lowered},
-)
-QUERY_LIMIT: Final = Kind(
-    "query-limit",
-    "Clients were disconnected by `client-query-buffer-limit`.",
-    caused_by={"client-query-buffer-limit": is_lowered},
-)
-EVICTED_CLIENTS: Final = Kind(
-    "evicted-clients",
-    "Clients were disconnected by `maxmemory-clients`.",
-    caused_by={"maxmemory-clients": is_lowered},
-)
 
 PUBSUB_HARD_BYTES: Final = 32 << 20  # the defaults
 PUBSUB_SOFT_BYTES: Final = 8 << 20
@@ -104,7 +89,7 @@ def byte_values(server: Server, value: str) -> LimitValues:
 
 BUFFER_LIMITS: Final = (
     BufferLimit(
-        OUTPUT_LIMIT,
+        kinds.OUTPUT_LIMIT,
         "client_output_buffer_limit_disconnections",
         OUTPUT_SETTING,
         "for unread replies",
@@ -112,7 +97,7 @@ BUFFER_LIMITS: Final = (
         output_values,
     ),
     BufferLimit(
-        QUERY_LIMIT,
+        kinds.QUERY_LIMIT,
         "client_query_buffer_limit_disconnections",
         "client-query-buffer-limit",
         "for large requests",
@@ -120,7 +105,7 @@ BUFFER_LIMITS: Final = (
         byte_values,
     ),
     BufferLimit(
-        EVICTED_CLIENTS,
+        kinds.EVICTED_CLIENTS,
         "evicted_clients",
         "maxmemory-clients",
         "to free memory",
@@ -157,7 +142,7 @@ def disconnection_finding(
         why += f" The last was closed {duration(max(1, server.node.at - last.at))} ago."
     why += server.difference(limit.setting)
     uses_disk = (
-        limit.kind == OUTPUT_LIMIT and has_lost_replicas(server) and keeps_backlog_on_disk(server.node)
+        limit.kind == kinds.OUTPUT_LIMIT and has_lost_replicas(server) and keeps_backlog_on_disk(server.node)
     )
     steps = limit_steps(server, limit, values.raised, may_raise=not uses_disk)
     if uses_disk:
@@ -201,9 +186,9 @@ def disconnected_clients(server: Server, limit: BufferLimit, last: ClosedClient 
 
 
 def suspected_clients(server: Server, limit: BufferLimit) -> str:
-    if limit.kind == QUERY_LIMIT:
+    if limit.kind == kinds.QUERY_LIMIT:
         return ""
-    if limit.kind == OUTPUT_LIMIT and server.growth("sync_full"):
+    if limit.kind == kinds.OUTPUT_LIMIT and server.growth("sync_full"):
         return "probably a replica"
     if suspects := server.clients.buffered[:NAMED] or server.clients.subscribers:
         return "; ".join(f"probably {command_text(each.command)} from {each.label}" for each in suspects)

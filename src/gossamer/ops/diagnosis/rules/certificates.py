@@ -9,6 +9,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
@@ -19,7 +20,7 @@ from gossamer.ops.sampling.certificates import BEGINS, CERTIFICATES, EXPIRES, ex
 from gossamer.ops.sampling.samples import NodeSample, Sample
 
 CERTIFICATE: Final = Kind(
-    "certificate", "A TLS certificate expires soon, or has expired.", replaces=("down",)
+    "certificate", "A TLS certificate expires soon, or has expired.", replaces=(kinds.DOWN,)
 )
 DAY_S: Final = 86400
 WARNING_S: Final = 14 * DAY_S
@@ -90,7 +91,14 @@ def expired_in_handshake(sample: Sample, node: NodeSample) -> Finding | None:
     else:
         return None
     return Finding(
-        CRITICAL, CERTIFICATE, Place.of(node), title, why, steps=steps, leads_to=("down",), variant=node.cause
+        CRITICAL,
+        CERTIFICATE,
+        Place.of(node),
+        title,
+        why,
+        steps=steps,
+        leads_to=(kinds.DOWN,),
+        variant=node.cause,
     )
 
 

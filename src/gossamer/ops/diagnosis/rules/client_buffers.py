@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
@@ -13,9 +14,6 @@ from gossamer.ops.diagnosis.server_view import NAMED, Server, command_text
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.client_list import KEPT_BUFFERED, UNKNOWN_COMMAND, Client, clients_of
 
-CLIENT_BUFFERS: Final = Kind(
-    "client-buffers", "A client's unread replies or unexecuted requests pile up in the server's memory."
-)
 MONITOR_CLIENT: Final = Kind("monitor-client", "A client runs `MONITOR`.")
 
 BUFFER_BYTES: Final = 4 << 20
@@ -87,7 +85,7 @@ def buffers(server: Server) -> Iterator[Finding]:
     alike = [each for each in stuck if buffer_fault(each) == fault]
     yield server.finding(
         WARNING,
-        CLIENT_BUFFERS,
+        kinds.CLIENT_BUFFERS,
         fault.title,
         f"{size_text(stuck[0].held_bytes)} {fault.content}. They count towards maxmemory."
         + buffer_totals(server, alike),
@@ -95,7 +93,7 @@ def buffers(server: Server) -> Iterator[Finding]:
         who="; ".join(map(client_text, alike[:NAMED])),
         since=clients.at - stuck[0].idle_s,
         is_lower_bound=True,
-        leads_to=["memory", "output-limit"],
+        leads_to=[kinds.MEMORY, kinds.OUTPUT_LIMIT],
         variant=fault.variant,
     )
 
@@ -139,5 +137,5 @@ def monitors(server: Server) -> Iterator[Finding]:
             [disconnect_step(server, client)],
             who=client.label,
             since=server.clients.at - client.age_s,
-            leads_to=["memory", "cpu", "output-limit"],
+            leads_to=[kinds.MEMORY, kinds.CPU, kinds.OUTPUT_LIMIT],
         )

@@ -7,6 +7,7 @@ from itertools import pairwise
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
@@ -30,7 +31,6 @@ CONNECTIONS: Final = Kind(
     "The number of connections is near `maxclients`, or keeps growing.",
     caused_by={"maxclients": is_lowered},
 )
-CONNECTION_CHURN: Final = Kind("connection-churn", "Clients open many connections, for a few commands each.")
 IDLE_TIMEOUT: Final = Kind(
     "idle-timeout",
     "`timeout` closes idle connections sooner than connection pools expect.",
@@ -222,13 +222,13 @@ def churn(server: Server) -> Iterator[Finding]:
         who.append(f"new connections from {newest}")
     yield server.finding(
         WARNING if server.rate(closed) >= STORM_PER_S else NOTICE,
-        CONNECTION_CHURN,
+        kinds.CONNECTION_CHURN,
         "Clients connect anew for every few commands",
         f"{number_of(closed, 'connection was', 'connections were')} opened and closed {server.span}. "
         f"Commands for each: {commands:.1f}.",
         [Step("Give the clients a connection pool that waits before it reconnects", Task("use-pool"))],
         who="; ".join(filter(None, who)),
-        leads_to=["cpu", REJECTED],
+        leads_to=[kinds.CPU, REJECTED],
     )
 
 
@@ -264,5 +264,5 @@ def killed_clients(server: Server) -> Iterator[Finding]:
             f"and {number_of(server.closed, 'connection')} ended {server.span}.",
             [Step("Stop the client that sends CLIENT KILL", Task("stop-client"))],
             who=server.senders(["client|kill"]),
-            leads_to=[CONNECTION_CHURN],
+            leads_to=[kinds.CONNECTION_CHURN],
         )

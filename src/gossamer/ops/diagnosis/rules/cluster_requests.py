@@ -7,6 +7,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import tool_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import may_have_keys
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
@@ -20,9 +21,7 @@ OPEN_SLOTS: Final = Kind(
     "open-slots", "A slot migration was interrupted: the slot is still open, but no key is moving."
 )
 RESHARDING: Final = Kind("resharding", "Slots are being moved.")
-REDIRECTS: Final = Kind("redirects", "A node keeps answering `MOVED`, although no slot has moved.")
 CROSSSLOT: Final = Kind("crossslot", "Commands fail with `CROSSSLOT`.")
-HOT_SHARD: Final = Kind("hot-shard", "One primary runs far more commands than the others.")
 
 
 REDIRECTS_MIN: Final = 10
@@ -58,7 +57,7 @@ def open_slots(system: SystemWindow) -> Iterator[Finding]:
             + system.errors_sentence(system.servers, "TRYAGAIN"),
             steps=(close_slots_step(system, next(iter(views))),),
             explains=("TRYAGAIN",),
-            leads_to=("redirects",),
+            leads_to=(kinds.REDIRECTS,),
         )
 
 
@@ -123,7 +122,7 @@ def redirects_finding(system: SystemWindow, redirecting: Sequence[NodeSample]) -
         why += f" {first.address} is a replica, which serves reads only after READONLY."
     return Finding(
         WARNING,
-        REDIRECTS,
+        kinds.REDIRECTS,
         system.place(),
         "Clients keep sending commands to the wrong node",
         why + system.errors_sentence(redirecting, "MOVED"),
@@ -164,7 +163,7 @@ def hot_shard(system: SystemWindow) -> Iterator[Finding]:
     share = growth_per_second(system, node, "used_cpu_user", "used_cpu_sys")
     yield Finding(
         WARNING if share >= HOT_CPU_SHARE else NOTICE,
-        HOT_SHARD,
+        kinds.HOT_SHARD,
         Place.of(node),
         "One shard gets most of the load",
         f"It runs {number_of(rates[address], 'command')} a second with {share:.0%} of a core; the other primaries run "

@@ -9,13 +9,13 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AssignSlots, Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import (
-    CLUSTER_VIEWS,
     has_left,
     lone_node_finding,
     lost_identity_finding,
@@ -29,11 +29,6 @@ from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import MISADDRESSED, PRIMARY, SLOW, NodeSample
 from gossamer.ops.topology.successor import NO_FAILOVER
 
-FAILOVER_BLOCKED: Final = Kind(
-    "failover-blocked", "A primary is down, and its Sentinels or its cluster do not replace it."
-)
-CLUSTER_DOWN: Final = Kind("cluster-down", "Nodes refuse commands with `CLUSTERDOWN`.")
-CLUSTER_BUS: Final = Kind("cluster-bus", "A node answers clients, but not the pings of other nodes.")
 GHOST_NODES: Final = Kind(
     "ghost-nodes",
     "The cluster still lists nodes that have no address, for example because empty nodes have replaced them.",
@@ -147,7 +142,7 @@ def cluster_down(system: SystemWindow) -> Iterator[Finding]:
     is_unexplained = Condition("no-other-cause", "If no other finding names the cause")
     yield Finding(
         CRITICAL if any(each.slots for each in failing) else WARNING,
-        CLUSTER_DOWN,
+        kinds.CLUSTER_DOWN,
         system.place(),
         f"{len(failing)} of {number_of(len(system.servers), 'node refuses', 'nodes refuse')} commands with CLUSTERDOWN",
         f"For {node.address}, {reasons}.{system.errors_sentence(failing, CLUSTERDOWN)}",
@@ -226,7 +221,7 @@ def blocked_bus_finding(system: SystemWindow, address: str, waits: BusWaits) -> 
     is_failing = any(node.info.get("cluster_state") == "fail" for node in system.servers)
     return Finding(
         CRITICAL if is_failing else WARNING,
-        CLUSTER_BUS,
+        kinds.CLUSTER_BUS,
         system.place(address),
         "The cluster bus to this node is blocked",
         why + system.errors_sentence(system.servers, CLUSTERDOWN),
@@ -244,7 +239,7 @@ def blocked_bus_finding(system: SystemWindow, address: str, waits: BusWaits) -> 
             ),
         ),
         explains=(CLUSTERDOWN,),
-        leads_to=("cluster-down", "cluster-views", "two-primaries"),
+        leads_to=(kinds.CLUSTER_DOWN, kinds.CLUSTER_VIEWS, kinds.TWO_PRIMARIES),
     )
 
 
@@ -287,14 +282,14 @@ def unknown_nodes_finding(system: SystemWindow, views: Mapping[str, ClusterView]
     has_slots = any(system.nodes[other].slots for other in unknown if other in system.nodes)
     return Finding(
         CRITICAL if has_slots else WARNING,
-        CLUSTER_VIEWS,
+        kinds.CLUSTER_VIEWS,
         system.place(),
         "Not all nodes know each other",
         f"{listed(views)} does not know {listed(unknown)}, as after CLUSTER FORGET or a reset."
         + system.errors_sentence(system.servers, CLUSTERDOWN),
         steps=steps,
         explains=(CLUSTERDOWN, "MOVED"),
-        leads_to=("cluster-down", "slots", "redirects"),
+        leads_to=(kinds.CLUSTER_DOWN, kinds.SLOTS, kinds.REDIRECTS),
         variant="unknown-nodes",
     )
 
@@ -315,14 +310,14 @@ def disputed_slots_finding(system: SystemWindow, disputing: Sequence[str]) -> Fi
         ]
     return Finding(
         CRITICAL,
-        CLUSTER_VIEWS,
+        kinds.CLUSTER_VIEWS,
         system.place(),
         "The nodes disagree about the owners of slots",
         f"For {listed(disputing)}, slots {first}-{last} belong to {here or 'no node'}; for the others, to "
         f"{there or 'no node'}. Clients are refused, or redirected in a circle.",
         steps=steps,
         explains=(CLUSTERDOWN, "MOVED"),
-        leads_to=("cluster-down", "slots", "redirects"),
+        leads_to=(kinds.CLUSTER_DOWN, kinds.SLOTS, kinds.REDIRECTS),
         variant="disputed-slots",
     )
 
@@ -372,13 +367,13 @@ def blocked_failover_finding(
     pending_s = max(peer.pending_s for peer in peer_entries(system, node))
     return Finding(
         CRITICAL,
-        FAILOVER_BLOCKED,
+        kinds.FAILOVER_BLOCKED,
         Place.of(node),
         "The primary is down, and the cluster does not replace it",
         why + system.errors_sentence(system.servers, CLUSTERDOWN),
         since=system.now - pending_s if pending_s else max(map(unlinked_since, replicas), default=0.0),
         explains=(CLUSTERDOWN, "MOVED"),
-        leads_to=("down", "cluster-down", "cut-off", "redirects"),
+        leads_to=(kinds.DOWN, kinds.CLUSTER_DOWN, kinds.CUT_OFF, kinds.REDIRECTS),
         variant="cluster",
     )
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
@@ -150,6 +151,6 @@ def costly_counts(server: Server) -> Iterator[Finding]:
             steps,
             who=server.senders([command]),
             variant=f"{command} {cost.name}",
-            leads_to=["cpu", "slow-commands"] if command == next(iter(server.time_us), None) else [],
+            leads_to=[kinds.CPU, kinds.SLOW_COMMANDS] if command == next(iter(server.time_us), None) else [],
         )
         return

@@ -7,22 +7,16 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import Command, cli_command, tool_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, CopyDirectory, RunDoctor, Stop, Task
 from gossamer.ops.diagnosis.best_copy import may_have_keys
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
 from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, request_steps
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
-
-UNCOVERED_SLOTS: Final = Kind("slots", "Some slots have no owner, or their owner has lost its `nodes.conf`.")
-CLUSTER_VIEWS: Final = Kind(
-    "cluster-views",
-    "A node does not know another, a listed node was reset or has joined another cluster, or the nodes "
-    "disagree about the owner of a slot.",
-)
 
 UNKNOWN_SERVER: Final = "HOST:PORT"  # for the operator to replace
 
@@ -85,13 +79,13 @@ def departure_finding(system: SystemWindow, node: NodeSample, seed: str) -> Find
         ]
     return Finding(
         severity,
-        CLUSTER_VIEWS,
+        kinds.CLUSTER_VIEWS,
         Place.of(node),
         "The cluster lists a node that has left it",
         why,
         steps=steps,
         explains=("CLUSTERDOWN", "MOVED"),
-        leads_to=("redirects", "quorum-lost"),
+        leads_to=(kinds.REDIRECTS, kinds.QUORUM_LOST),
         variant="departed",
     )
 
@@ -102,13 +96,13 @@ def uncovered_finding(
     """The finding for slots without an owner, whatever the cause."""
     return Finding(
         CRITICAL,
-        UNCOVERED_SLOTS,
+        kinds.SLOTS,
         system.place(),
         f"{number_of(system.sample.uncovered_slots, 'slot is', 'slots are')} not covered",
         why,
         steps=steps,
         explains=explains,
-        leads_to=("cluster-down", "cluster-views"),
+        leads_to=(kinds.CLUSTER_DOWN, kinds.CLUSTER_VIEWS),
     )
 
 

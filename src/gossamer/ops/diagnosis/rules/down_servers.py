@@ -6,17 +6,12 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Stop, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import outage_of
 from gossamer.ops.diagnosis.rule import sample_rule
-from gossamer.ops.diagnosis.rules.availability import (
-    CANNOT_WAIT,
-    DOWN,
-    PAUSED,
-    RUN_DOCTOR_ON_REPLICA,
-    SLOW_ANSWERS,
-)
+from gossamer.ops.diagnosis.rules.availability import CANNOT_WAIT, PAUSED, RUN_DOCTOR_ON_REPLICA
 from gossamer.ops.diagnosis.rules.refusals import REFUSALS
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
 from gossamer.ops.diagnosis.silences import absence, delay
@@ -92,7 +87,7 @@ def slow_server(node: NodeSample, window: Window) -> Finding:
     explanation = delay(node, window)
     return Finding(
         impact_of(node, window).severity,
-        SLOW_ANSWERS,
+        kinds.SLOW_ANSWERS,
         Place.of(node),
         "The server runs, but answers late",
         explanation.why,
@@ -108,7 +103,7 @@ def down_server(node: NodeSample, window: Window) -> Finding:
     article = "The" if (impact.severity, impact.role) == (CRITICAL, PRIMARY) else "This"
     return Finding(
         impact.severity,
-        DOWN,
+        kinds.DOWN,
         Place.of(node),
         f"{article} {impact.role} does not answer",
         explanation.why,

@@ -11,8 +11,9 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.error_causes import Cause, cause_of, nameless_cause
-from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.rules.sites import (
     STANDBY_WRITES,
@@ -24,8 +25,6 @@ from gossamer.ops.diagnosis.server_view import NAMED, Server, of_application
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.client_list import UNKNOWN_COMMAND
 from gossamer.ops.sampling.samples import SENTINEL
-
-ERRORS: Final = Kind("errors", "Commands fail with an error that no other finding explains.")
 
 REPEATED: Final = 2  # one error may be a person's
 HANDSHAKE_ERRORS: Final = 4  # for each new connection: what a library tries, and a server before 7.2 lacks
@@ -75,7 +74,7 @@ def unexplained_errors(server: Server, explained: Collection[str]) -> Iterator[F
         return
     yield server.finding(
         WARNING if sum(codes.values()) + unknown >= REPEATED else NOTICE,
-        ERRORS,
+        kinds.ERRORS,
         f"Commands fail with {', '.join(named)}",
         " ".join(cause.text for cause in causes),
         [step for cause in causes for step in cause.steps],

@@ -7,8 +7,9 @@ from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import restore_command, tool_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import RunDoctor, Start, Stop, Task
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.placement import ATTACKED, CLOSE_PORT
 from gossamer.ops.diagnosis.server_log import FILES, log_name, logged_error
@@ -16,9 +17,6 @@ from gossamer.ops.diagnosis.server_view import Server, duration, of_application,
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.samples import PRIMARY
 
-PERSISTENCE: Final = Kind(
-    "persistence", "The last snapshot, AOF write or AOF rewrite failed. Commands may get `MISCONF`."
-)
 RESCUE_DIRECTORY: Final = "rescued-data"  # in the operator's working directory
 
 
@@ -50,7 +48,7 @@ def failed_save(server: Server) -> Iterator[Finding]:
         steps.append(Step("Write the file again", server.cli(write.command)))
     yield server.finding(
         write.severity,
-        PERSISTENCE,
+        kinds.PERSISTENCE,
         f"The last {write.name} failed",
         paragraph(effect_text(server, write), cause),
         steps,

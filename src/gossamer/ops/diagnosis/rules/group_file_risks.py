@@ -7,11 +7,11 @@ from typing import Final
 
 from gossamer.ops.admin.group_files import MemberFiles
 from gossamer.ops.common.commands import tool_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task, Upgrade
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.risks import USE_DOCTOR_USER, entry_server, place_at
 from gossamer.ops.diagnosis.rule import sample_rule
-from gossamer.ops.diagnosis.rules.replica_links import MASTERAUTH
 from gossamer.ops.diagnosis.rules.server_risks import NO_CONFIG
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
@@ -70,7 +70,7 @@ def file_findings(place: Place, files: MemberFiles, entry: str) -> Iterator[Find
         text = "Put the current password into its file or command line: masterauth if it has one, else requirepass"
         yield Finding(
             WARNING,
-            MASTERAUTH,
+            kinds.MASTERAUTH,
             place,
             "The group refuses the login in the member's configuration",
             "It now logs in with its own key, but could not join with an empty directory, or as release 0.4.0.",

@@ -13,12 +13,11 @@ from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.key_encoding import key_text
 from gossamer.ops.common.memory_sizes import saved_bytes
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
-from gossamer.ops.diagnosis.changed_settings import became, is_raised
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules import stalls as stall_rules
-from gossamer.ops.diagnosis.rules.availability import SLOW_ANSWERS
 from gossamer.ops.diagnosis.server_view import (
     NAMED,
     RECENT_S,
@@ -33,15 +32,7 @@ from gossamer.ops.diagnosis.waits import BUSY_SHARE, QUEUE_S, QUEUED_MS, STALL_U
 from gossamer.ops.sampling import slow_log
 from gossamer.ops.sampling.slow_log import REPLICATION, SlowCommand, slow_commands
 
-SLOW_COMMANDS: Final = Kind(
-    "slow-commands", "Slow commands stall the server repeatedly, or take a large share of its time."
-)
 LARGE_REPLIES: Final = Kind("large-replies", "The server sends much data in very large replies.")
-CPU: Final = Kind(
-    "cpu",
-    "The main thread uses nearly a whole core, or is never idle under a CPU limit.",
-    caused_by={"hz": is_raised, "maxmemory-samples": is_raised, "loglevel": became("debug")},
-)
 
 LONG_STALL_US: Final = 1_000_000
 SLOW_SHARE: Final = 0.1  # of the server's time
@@ -94,7 +85,15 @@ ADVICE: Final = {
 }
 CHANGE_CLIENT: Final = Task("change-client")
 STOP_CLIENT: Final = Step("Stop that client", Task("stop-client"), is_alternative=True)
-CONSEQUENCES: Final = ("cpu", "stalls", "slow-answers", "stalled", "sentinel-down", "quorum-lag", "hot-shard")
+CONSEQUENCES: Final = (
+    kinds.CPU,
+    kinds.STALLS,
+    kinds.SLOW_ANSWERS,
+    kinds.STALLED,
+    kinds.SENTINEL_DOWN,
+    kinds.QUORUM_LAG,
+    kinds.HOT_SHARD,
+)
 
 
 def culprit(entries: Sequence[SlowCommand]) -> str:
@@ -143,7 +142,7 @@ def delays(server: Server) -> Iterator[Finding]:
     if late_s and all(finding.severity == NOTICE for finding in found) and not server.number("loading"):
         yield server.finding(
             WARNING if len(late_s) > 1 else NOTICE,
-            SLOW_ANSWERS,
+            kinds.SLOW_ANSWERS,
             "The server runs, but answers late",
             f"An answer took {duration(max(late_s))}.",
             [Step("Check its host for a CPU limit, swapping or a stalled disk", Task("check-host"))],
@@ -241,7 +240,7 @@ def slow_log_finding(
         steps = [Step("Find the client on the primary, whose writes this replica repeats", primary)]
     return server.finding(
         severity,
-        SLOW_COMMANDS,
+        kinds.SLOW_COMMANDS,
         "Commands were slow" if severity == NOTICE else "Slow commands delay all clients",
         f"{why} The slow log has {command} {number_of(len(entries), 'time')}, with up to {duration(longest_s)}.",
         steps,
@@ -279,7 +278,7 @@ def costly_command(server: Server, waits: Waits) -> Finding | None:
     )
     return server.finding(
         load_severity(waits, command),
-        SLOW_COMMANDS,
+        kinds.SLOW_COMMANDS,
         "Slow commands delay all clients",
         paragraph(figures, waits.sentence),
         advice(server, command),
@@ -331,7 +330,7 @@ def large_replies(server: Server, waits: Waits) -> Iterator[Finding]:
         f"It sends {size_text(server.rate(sent))} a second, in replies of about {size_text(reply_bytes)}.",
         steps,
         who=culprit(costliest(logged)) if logged else server.senders([name]),
-        leads_to=[CPU, SLOW_COMMANDS],
+        leads_to=[kinds.CPU, kinds.SLOW_COMMANDS],
     )
 
 
@@ -353,7 +352,7 @@ def saturated_main_thread(server: Server) -> Iterator[Finding]:
         steps.append(replace(stall_rules.MORE_CPU, is_alternative=True))
     yield server.finding(
         WARNING if is_felt or is_overloaded(waits) else NOTICE,
-        CPU,
+        kinds.CPU,
         "The server's main thread is saturated",
         load_text(waits, commands[0]),
         steps,

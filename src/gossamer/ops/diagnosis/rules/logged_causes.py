@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.clients import REJECTED
-from gossamer.ops.diagnosis.rules.errors import ERRORS
 from gossamer.ops.diagnosis.server_log import ACCEPTING, HANDSHAKES, HTTP_REQUESTS, logged_error
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
@@ -21,7 +21,7 @@ REPEATED: Final = 3  # so many lines within ONGOING_S make a warning
 LOGGED_FAILURES: Final = (
     (TLS_HANDSHAKES, HANDSHAKES, "Clients fail the TLS handshake"),
     (REJECTED, ACCEPTING, "The server cannot accept connections"),
-    (ERRORS, HTTP_REQUESTS, "The server closes connections that do not speak its protocol"),
+    (kinds.ERRORS, HTTP_REQUESTS, "The server closes connections that do not speak its protocol"),
 )
 
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.reports import Info
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.key_counts import DELETIONS, KeyCount, evicts_any_key, is_cache, successes
@@ -193,7 +194,7 @@ class ShardKeys:
             steps,
             who=loss.who,
             since=loss.at,
-            leads_to=["errors"],
+            leads_to=[kinds.ERRORS],
             variant=loss.variant,
         )
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task, Upgrade
-from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.memory_users import MemoryUser, largest_user
 from gossamer.ops.diagnosis.rule import server_rule
@@ -25,12 +25,6 @@ from gossamer.ops.sampling.memory_limits import (
 )
 from gossamer.ops.sampling.samples import REPLICA
 
-MEMORY: Final = Kind(
-    "memory",
-    "Memory is nearly full, or commands get `OOM`. For a cache that evicts keys and still has hits, this "
-    "is normally a notice.",
-    caused_by={"maxmemory": is_lowered},
-)
 SCRIPT_CACHE: Final = Kind(
     "script-cache", "Cached scripts take much memory, or clients keep sending new ones."
 )
@@ -104,7 +98,7 @@ def memory(server: Server) -> Iterator[Finding]:
         sentences.append("The refused clients need not be those that have filled the memory.")
     yield server.finding(
         pressure.severity,
-        MEMORY,
+        kinds.MEMORY,
         pressure.text,
         paragraph(*sentences),
         steps,
@@ -215,7 +209,7 @@ def script_cache(server: Server) -> Iterator[Finding]:
             Step("Pass values as KEYS and ARGV", Task("change-client"), phase=PREVENT),
         ],
         who=server.senders(name for name in ("eval", "script|load") if name in server.calls),
-        leads_to=[MEMORY],
+        leads_to=[kinds.MEMORY],
         variant="large" if is_large else "growing",
     )
 
@@ -235,7 +229,7 @@ def resident_memory(server: Server) -> Iterator[Finding]:
             f"{figures}.",
             [Step("Free or add memory on the host", Task("add-memory"), condition=IS_SWAPPED)],
             variant="swapped",
-            leads_to=["slow-commands", "stalls"],
+            leads_to=[kinds.SLOW_COMMANDS, kinds.STALLS],
         )
     elif fills_host(server):
         user = largest_user(server) or MemoryUser(0, "")
@@ -249,7 +243,7 @@ def resident_memory(server: Server) -> Iterator[Finding]:
             "The host is running out of memory",
             paragraph(f"{figures}; the host has {size_text(host)}.", user.text),
             [*steps, *user.steps],
-            leads_to=["slow-commands", "stalls", "persistence"],
+            leads_to=[kinds.SLOW_COMMANDS, kinds.STALLS, kinds.PERSISTENCE],
         )
     # Gossamer's used_memory leaves out what its objects take beyond those of Redis.
     is_comparable = used and "gossamer_version" not in server.node.info

@@ -8,6 +8,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import tool_command
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
@@ -88,5 +89,5 @@ def tampered(server: Server) -> Iterator[Finding]:
                 Step("Examine its host for an attacker's programs", Task("examine-host", address)),
                 Step("Restore its dir and dbfilename", Task("restore-snapshot-path", address)),
             ],
-            leads_to=["persistence"],
+            leads_to=[kinds.PERSISTENCE],
         )

@@ -9,6 +9,7 @@ from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.group_links import BrokenLink, broken_links, survives_failure
 from gossamer.ops.common.quorum_problems import ProblemCode
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
@@ -20,10 +21,8 @@ from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.sampling.samples import NodeSample
 
-QUORUM_LOST: Final = Kind("quorum-lost", "The primary has lost its majority, and refuses reads and writes.")
 QUORUM_AT_RISK: Final = Kind("quorum-at-risk", "One more failure would stop writes.")
 QUORUM_ABSENT: Final = Kind("quorum-absent", "A member of a quorum is missing.")
-QUORUM_LAG: Final = Kind("quorum-lag", "Writes wait long to be committed.")
 QUORUM_PENDING: Final = Kind(
     "quorum-pending", "The quorum has not formed yet, so a failover can still lose writes."
 )
@@ -100,7 +99,7 @@ class MemberCheck:
             f"{reason[:1].upper()}{reason[1:]}.",
             steps=steps,
             explains=REFUSALS if stops_clients else (),
-            leads_to=("cut-off", "cluster-down") if stops_clients else (),
+            leads_to=(kinds.CUT_OFF, kinds.CLUSTER_DOWN) if stops_clients else (),
             variant=variant,
         )
 
@@ -151,7 +150,7 @@ class MemberCheck:
         status = self.status
         return self.finding(
             WARNING if self.system.kind == "cluster" and not self.node.slots else CRITICAL,
-            QUORUM_LOST,
+            kinds.QUORUM_LOST,
             "The primary has no quorum and refuses reads and writes",
             f"{status.problem}. {self.members_text()}" if status.group else status.problem,
             completion_steps(self.system, self.membership),
@@ -199,7 +198,7 @@ class MemberCheck:
             if self.silent:
                 reason += f". No answer comes from {listed(self.silent)}"
             step = Step("Check the members' disks and network", Task("check-host"))
-            yield self.finding(WARNING, QUORUM_LAG, "Commits are slow", reason, [step])
+            yield self.finding(WARNING, kinds.QUORUM_LAG, "Commits are slow", reason, [step])
 
 
 def broken_link_findings(system: SystemWindow) -> Iterator[Finding]:

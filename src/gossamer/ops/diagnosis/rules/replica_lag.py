@@ -9,17 +9,15 @@ from typing import Final
 
 from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.ops.common.amounts import size_text
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AwaitSync, Task
-from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.finding import WARNING, Finding, Place
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.rows import lag_of, state_of
 from gossamer.ops.sampling.samples import REPLICA, NodeSample
-
-LAG: Final = Kind("lag", "A replica is far behind its primary, or keeps falling further behind.")
-BACKLOG: Final = Kind("backlog", "A replica needed a full sync, because its primary's backlog was too small.")
 
 LAG_MIN_BYTES: Final = 1 << 20
 LAG_GROWS_TIMES: Final = 3
@@ -76,7 +74,7 @@ class LagHistory:
             )
             yield Finding(
                 WARNING,
-                LAG,
+                kinds.LAG,
                 Place.of(node),
                 "Replication lag is growing",
                 why,
@@ -91,7 +89,7 @@ class LagHistory:
                     AwaitSync(node.address),
                 ),
             )
-            yield Finding(WARNING, LAG, Place.of(node), "The replica is far behind", why, steps=steps)
+            yield Finding(WARNING, kinds.LAG, Place.of(node), "The replica is far behind", why, steps=steps)
 
     def backlog_findings(self, node: NodeSample, window: Window) -> Iterator[Finding]:
         """A finding if the primary's backlog is too short for what the replica missed without its link."""
@@ -116,7 +114,7 @@ class LagHistory:
         setting = primary.status.backlog_directive_for(node.status)
         finding = Finding(
             WARNING,
-            BACKLOG,
+            kinds.BACKLOG,
             Place.of(node),
             "The backlog is too small for the last disconnection",
             f"In the {unlinked_s:.0f} s without its primary it missed {size_text(missed)}; {primary.address} "

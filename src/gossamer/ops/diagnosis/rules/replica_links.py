@@ -10,6 +10,7 @@ from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import Secret, cli_command
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.link_limits import OVERFLOWS
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Resynchronize, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
@@ -25,21 +26,7 @@ from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, REPLICA, NodeSample, Sample
 
-CUT_OFF: Final = Kind(
-    "cut-off",
-    "A replica is not connected to its primary. While it connects or loads its data, this is usually a notice.",
-)
-MASTERAUTH: Final = Kind(
-    "masterauth",
-    "A replica cannot log in to its primary, or a server's `masterauth` would fail at its next login.",
-)
-GUARDED: Final = Kind("guarded", "`safe-start-guard` on a primary is stopping writes or a sync.")
-SYNC_LOOP: Final = Kind(
-    "sync-loop", "A full sync keeps failing, for example at `client-output-buffer-limit`."
-)
 SYNC_FAILED: Final = Kind("sync-failed", "A replica cannot load its primary's snapshot.")
-SYNC_REFUSED: Final = Kind("sync-refused", "`safe-start-guard` on a replica refuses the primary's data.")
-STALLED: Final = Kind("stalled", "A replica's link is up, but it applies no writes although it lacks some.")
 DIVERGED: Final = Kind("diverged", "A replica could not apply a write.")
 UNREACHABLE: Final = Kind(
     "unreachable", "A replica does not answer the tool, but its primary has just heard from it."
@@ -47,10 +34,21 @@ UNREACHABLE: Final = Kind(
 
 STALL_MIN_S: Final = 1.5
 ATTEMPTS_MIN: Final = 3
-CONSEQUENCES: Final = ("min-replicas", "wait", "failover-stuck", "no-candidate", "lag", "backlog")
+CONSEQUENCES: Final = (
+    kinds.MIN_REPLICAS,
+    kinds.WAIT,
+    kinds.FAILOVER_STUCK,
+    kinds.NO_CANDIDATE,
+    kinds.LAG,
+    kinds.BACKLOG,
+)
 LOGIN_ERRORS: Final = ("NOAUTH", "WRONGPASS", "NOPERM")
-DENIALS: Final = ("denied-logins", "denied-commands", "connection-churn")  # what refused logins lead to
-OVERFLOW_EFFECTS: Final = ("output-limit", "client-buffers")
+DENIALS: Final = (
+    kinds.DENIED_LOGINS,
+    kinds.DENIED_COMMANDS,
+    kinds.CONNECTION_CHURN,
+)  # what refused logins lead to
+OVERFLOW_EFFECTS: Final = (kinds.OUTPUT_LIMIT, kinds.CLIENT_BUFFERS)
 HANDSHAKE: Final = ("replconf", "psync")
 NO_LINK: Final = "The replica has no link to its primary"
 PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
@@ -114,7 +112,7 @@ def link_finding(
     since: float = 0.0,
     who: str = "",
     explains: tuple[str, ...] = (),
-    leads_to: tuple[str, ...] = (),
+    leads_to: tuple[Kind, ...] = (),
     variant: str = "",
     facts: tuple[object, ...] = (),
 ) -> Finding:
@@ -183,10 +181,10 @@ def guarded_link(system: SystemWindow, node: NodeSample) -> Finding | None:
         why = (
             f"safe-start-guard keeps its {keys}, and refuses the data of {status.primary}: {status.refusal}."
         )
-        return link_finding(system, node, CRITICAL, SYNC_REFUSED, NO_LINK, why)
+        return link_finding(system, node, CRITICAL, kinds.SYNC_REFUSED, NO_LINK, why)
     if upstream is not None and upstream.status.guard_refuses_replicas:
         why = f"safe-start-guard on {upstream.address} is in the state {upstream.status.guard}."
-        return link_finding(system, node, WARNING, GUARDED, NO_LINK, why, variant="replica")
+        return link_finding(system, node, WARNING, kinds.GUARDED, NO_LINK, why, variant="replica")
     return None
 
 
@@ -197,16 +195,18 @@ def pending_link(system: SystemWindow, node: NodeSample) -> Finding | None:
         text = "The replica waits for the synchronization of another replica"
         why = f"{primary} makes one snapshot at a time, and {listed(ahead)} has not received its own yet."
         return link_finding(
-            system, node, NOTICE, CUT_OFF, text, why, steps, variant="queued", facts=(FullSync(),)
+            system, node, NOTICE, kinds.CUT_OFF, text, why, steps, variant="queued", facts=(FullSync(),)
         )
     if is_loading_data(system, node):
         text, why = "The replica is loading the data set", f"From {primary}."
         return link_finding(
-            system, node, NOTICE, CUT_OFF, text, why, steps, variant="loading", facts=(FullSync(),)
+            system, node, NOTICE, kinds.CUT_OFF, text, why, steps, variant="loading", facts=(FullSync(),)
         )
     is_new = system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
     if is_new and system.upstream_of(node) is not None:
-        return link_finding(system, node, NOTICE, CUT_OFF, NO_LINK, f"It is connecting to {primary}.", steps)
+        return link_finding(
+            system, node, NOTICE, kinds.CUT_OFF, NO_LINK, f"It is connecting to {primary}.", steps
+        )
     return None
 
 
@@ -218,19 +218,21 @@ def lost_link(system: SystemWindow, node: NodeSample) -> Finding:
     named = system.nodes.get(str(status.primary))
     if upstream is None and primary is not None and system.kind != "cluster" and not status.quorum.state:
         why += f" The primary is {primary.address}."
-        return link_finding(system, node, WARNING, CUT_OFF, NO_LINK, why, relink_steps(node, primary))
+        return link_finding(system, node, WARNING, kinds.CUT_OFF, NO_LINK, why, relink_steps(node, primary))
     if primary is None and named is not None and (named.role, named.state) == (PRIMARY, DEAD):
-        return link_finding(system, node, WARNING, CUT_OFF, NO_LINK, why)  # the planner has the steps
+        return link_finding(system, node, WARNING, kinds.CUT_OFF, NO_LINK, why)  # the planner has the steps
     if upstream is not None:
         why += f" {upstream.address} answers from here."
     server = Server(system.window, node)
     if error := logged_error(server, REPLICATION_LINK):
-        return link_finding(system, node, WARNING, CUT_OFF, NO_LINK, f"{why} {error.sentence}", [error.step])
+        return link_finding(
+            system, node, WARNING, kinds.CUT_OFF, NO_LINK, f"{why} {error.sentence}", [error.step]
+        )
     if upstream is not None:
         why += " The usual causes are a firewall, tls-replication, and the primary's bind and protected-mode."
     text = f"Repair the link of {node.address}; {log_name(server)} says why it fails"
     return link_finding(
-        system, node, WARNING, CUT_OFF, NO_LINK, why, [Step(text, Task("repair-link", node.address))]
+        system, node, WARNING, kinds.CUT_OFF, NO_LINK, why, [Step(text, Task("repair-link", node.address))]
     )
 
 
@@ -252,7 +254,7 @@ def refused_login(system: SystemWindow, node: NodeSample) -> Finding | None:
         system,
         node,
         WARNING,
-        MASTERAUTH,
+        kinds.MASTERAUTH,
         "The replica cannot log in to its primary",
         f"{why} Reads return stale data.",
         steps,
@@ -314,7 +316,7 @@ def unlisted_refused_login(system: SystemWindow, primary: NodeSample) -> Iterato
     examine = "Run the doctor on that replica before you repair its login, because it then drops its own data"
     yield Finding(
         WARNING,
-        MASTERAUTH,
+        kinds.MASTERAUTH,
         Place.of(primary),
         "A replica cannot log in to this primary",
         "The primary keeps refusing a replica's handshake: its masterauth or masteruser is wrong or missing, "
@@ -340,7 +342,7 @@ def sync_loop(system: SystemWindow, node: NodeSample) -> Finding | None:
         return None
     why, steps = sync_loop_cause(system, node, upstream)
     text = "The replica's full synchronization keeps failing"
-    return link_finding(system, node, WARNING, SYNC_LOOP, text, why, steps, leads_to=OVERFLOW_EFFECTS)
+    return link_finding(system, node, WARNING, kinds.SYNC_LOOP, text, why, steps, leads_to=OVERFLOW_EFFECTS)
 
 
 def is_in_sync_loop(system: SystemWindow, node: NodeSample) -> bool:
@@ -387,7 +389,7 @@ def unlisted_sync_loop(system: SystemWindow, primary: NodeSample) -> Iterator[Fi
         text = "A replica's full synchronization keeps failing"
         yield Finding(
             WARNING,
-            SYNC_LOOP,
+            kinds.SYNC_LOOP,
             Place.of(primary),
             text,
             why,
@@ -446,7 +448,7 @@ def stalled_link(system: SystemWindow, node: NodeSample) -> Finding | None:
     if part_of(upstream.fields.get("cmdstat_wait", ""), "calls"):
         why += " WAIT does not count it."
     return link_finding(
-        system, node, WARNING, STALLED, "The replica applies no writes", why, steps, since=since
+        system, node, WARNING, kinds.STALLED, "The replica applies no writes", why, steps, since=since
     )
 
 
@@ -498,5 +500,5 @@ def failed_sync(node: NodeSample) -> Finding | None:
         f"{error.rstrip('.')}. It needs a release that can load this, or the primary must do without that data.",
         since=unlinked_since(node),
         steps=[Step(f"Upgrade {node.address}", Task("upgrade-replica", node.address))],
-        leads_to=("sync-loop", "cut-off"),
+        leads_to=(kinds.SYNC_LOOP, kinds.CUT_OFF),
     )

@@ -9,9 +9,9 @@ from gossamer.base.limits import REPLICA_SOFT_BYTES
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.replication import HEARD_WITHIN_S
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AwaitSync, Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import is_member, lacks_most_keys, may_have_keys, was_replica
-from gossamer.ops.diagnosis.changed_settings import is_lowered, is_raised
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import (
@@ -23,7 +23,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
     save_steps,
 )
 from gossamer.ops.diagnosis.rule import sample_rule, system_rule
-from gossamer.ops.diagnosis.rules.replica_links import GUARDED, STALL_MIN_S
+from gossamer.ops.diagnosis.rules.replica_links import STALL_MIN_S
 from gossamer.ops.diagnosis.server_view import of_application
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
@@ -32,19 +32,6 @@ from gossamer.ops.sampling.client_list import Client, clients_of
 from gossamer.ops.sampling.replication_settings import settings_of
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 
-NO_PRIMARY: Final = Kind("no-primary", "The servers replicate each other in a loop.")
-TWO_PRIMARIES: Final = Kind(
-    "two-primaries",
-    "Two servers of one shard accept writes. Without Sentinels or a cluster, this is found only if you name both.",
-)
-FAILOVER_STUCK: Final = Kind("failover-stuck", "A `FAILOVER` command makes no progress, so writes wait.")
-MIN_REPLICAS: Final = Kind(
-    "min-replicas",
-    "`min-replicas-to-write` is not met, so writes get `NOREPLICAS`.",
-    caused_by={"min-replicas-to-write": is_raised, "min-replicas-max-lag": is_lowered},
-)
-WAIT: Final = Kind("wait", "Clients call `WAIT` for more replicas than acknowledge.")
-READONLY: Final = Kind("readonly", "Clients write to a replica, and get `READONLY`.")
 WRITABLE_REPLICA: Final = Kind(
     "writable-replica", "A replica with `replica-read-only no` has writes that its primary lacks."
 )
@@ -100,7 +87,7 @@ def running_failover(system: SystemWindow, primaries: Sequence[NodeSample], plac
         why += " What clients still write to the former one is lost. `gossamer failover` pauses the writes first."
     steps = [Step("Wait half a minute", Task("wait"))]
     return Finding(
-        NOTICE, TWO_PRIMARIES, place, "A failover is running", why, steps=steps, variant="failover"
+        NOTICE, kinds.TWO_PRIMARIES, place, "A failover is running", why, steps=steps, variant="failover"
     )
 
 
@@ -114,7 +101,7 @@ def rival_primaries(system: SystemWindow, primaries: Sequence[NodeSample], place
     )
     return Finding(
         CRITICAL,
-        TWO_PRIMARIES,
+        kinds.TWO_PRIMARIES,
         place,
         "Several servers claim to be the primary",
         f"{' and '.join(node.address for node in primaries)} take writes that the other does not have. "
@@ -133,7 +120,7 @@ def abandoned_primary(system: SystemWindow, primaries: Sequence[NodeSample], pla
         if kept and node.address in silent_s and (changes := system.window.growth(node, CHANGES)):
             return Finding(
                 CRITICAL,
-                TWO_PRIMARIES,
+                kinds.TWO_PRIMARIES,
                 place,
                 "Clients write to a primary that was replaced",
                 f"The Sentinels do not reach {node.address}, and have promoted {kept.address}. The former has just "
@@ -158,7 +145,7 @@ def split_histories(window: Window) -> Iterator[Finding]:
         if former is not None and former.system != node.system:
             yield Finding(
                 WARNING,
-                TWO_PRIMARIES,
+                kinds.TWO_PRIMARIES,
                 Place.of(node),
                 "A promoted replica and its former primary both take writes",
                 f"{node.address} was a replica of {former.address}. Each now has writes that the other lacks.",
@@ -188,7 +175,7 @@ def returned_primary(node: NodeSample, kept: NodeSample) -> Iterator[Finding]:
     )
     yield Finding(
         WARNING,
-        TWO_PRIMARIES,
+        kinds.TWO_PRIMARIES,
         Place.of(node),
         "A server has come back as a second primary",
         f"It has started with data from before the promotion of {kept.address}. Both accept writes.",
@@ -220,13 +207,19 @@ def no_primary(system: SystemWindow) -> Iterator[Finding]:
     loop = listed(f"{address} replicates {upstreams[address]}" for address in sorted(in_loop))
     yield Finding(
         CRITICAL,
-        NO_PRIMARY,
+        kinds.NO_PRIMARY,
         Place(system.name),
         "No server is the primary",
         f"{loop}. All writes are refused.{system.errors_sentence(servers, 'READONLY')}",
         max(map(unlinked_since, servers)),
         explains=("READONLY", "MASTERDOWN", "NOMASTERLINK"),
-        leads_to=("cut-off", "readonly", "sentinel-primary", "sentinel-down", "no-candidate"),
+        leads_to=(
+            kinds.CUT_OFF,
+            kinds.READONLY,
+            kinds.SENTINEL_PRIMARY,
+            kinds.SENTINEL_DOWN,
+            kinds.NO_CANDIDATE,
+        ),
     )
 
 
@@ -247,7 +240,7 @@ def stuck_failovers(system: SystemWindow) -> Iterator[Finding]:
             continue
         yield Finding(
             CRITICAL,
-            FAILOVER_STUCK,
+            kinds.FAILOVER_STUCK,
             Place.of(node),
             "A FAILOVER is stuck, and all writes wait",
             f"It is in the state {state}, and waits for {listed(stalled) or node.status.primary or 'a replica'}.",
@@ -334,7 +327,7 @@ def refused_writes(system: SystemWindow, node: NodeSample, good: int, needed: in
         steps += bring_back_steps(node)
     return Finding(
         NOTICE if system.has_new_role(node.shard) else CRITICAL,
-        MIN_REPLICAS,
+        kinds.MIN_REPLICAS,
         Place.of(node),
         "The primary refuses all writes, because it has too few replicas",
         f"min-replicas-to-write is {needed or 'not met'}, "
@@ -343,7 +336,7 @@ def refused_writes(system: SystemWindow, node: NodeSample, good: int, needed: in
         since=max([*lost_since, *late_since], default=0.0),
         steps=[*steps, without_replicas],
         explains=("NOREPLICAS",),
-        leads_to=("down",),
+        leads_to=(kinds.DOWN,),
     )
 
 
@@ -362,7 +355,7 @@ def futile_waits(system: SystemWindow) -> Iterator[Finding]:
         )
         yield Finding(
             WARNING,
-            WAIT,
+            kinds.WAIT,
             Place.of(node),
             "WAIT asks for more replicas than acknowledge the writes",
             f"{heard} of {number_of(len(node.status.entries), 'connected replica')} "
@@ -370,7 +363,7 @@ def futile_waits(system: SystemWindow) -> Iterator[Finding]:
             f"{missing_replicas(system, node, HEARD_WITHIN_S)} Each WAIT lasts until its timeout.",
             who=f"WAIT from {waiting[0].label}" if waiting else system.senders(node, ["wait"]),
             steps=[*bring_back_steps(node), lower],
-            leads_to=("down",),
+            leads_to=(kinds.DOWN,),
         )
 
 
@@ -418,7 +411,7 @@ def refusing_replica(system: SystemWindow, node: NodeSample) -> Finding | None:
         steps.append(Step(f"Have it hand over to {node.address}", command, is_alternative=True))
     return Finding(
         NOTICE if system.has_new_role(node.shard) else severity,
-        READONLY,
+        kinds.READONLY,
         Place.of(node),
         "Clients write to a replica",
         f"It replicates {node.status.primary}.{system.errors_sentence([node], code)}",
@@ -487,11 +480,11 @@ def guarded_primaries(system: SystemWindow) -> Iterator[Finding]:
                 why = f"The server reports: {reason}."
         yield Finding(
             severity,
-            GUARDED,
+            kinds.GUARDED,
             Place.of(node),
             GUARD_TITLES[state],
             why,
             explains=("GUARDED", "NOREPLICAS", "LOADING"),
-            leads_to=("cluster-down", "guarded", "sync-refused"),
+            leads_to=(kinds.CLUSTER_DOWN, kinds.GUARDED, kinds.SYNC_REFUSED),
             variant=state,
         )

@@ -7,8 +7,9 @@ from typing import Final
 
 from gossamer.ops.common.commands import Secret
 from gossamer.ops.common.discovery import HELLO_CHANNEL
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.replica_links import DENIALS, LOGIN_ERRORS, STALL_MIN_S
 from gossamer.ops.diagnosis.rules.sentinels import (
@@ -26,13 +27,6 @@ from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import SETTINGS
 from gossamer.ops.sampling.samples import NodeSample
 from gossamer.ops.sampling.sentinel_views import SentinelView, Watched
-
-SENTINEL_LOGIN: Final = Kind("sentinel-login", "Sentinels cannot log in to the servers, or to each other.")
-SENTINEL_COMMANDS: Final = Kind(
-    "sentinel-commands",
-    "The servers deny or have renamed a command that Sentinels need. If only a promotion needs the command, this "
-    "shows only after a failover has tried it.",
-)
 
 SERVER_PASSWORD: Final = Secret("SERVER_PASSWORD")
 SENTINEL_PASSWORD: Final = Secret("SENTINEL_PASSWORD")
@@ -75,7 +69,7 @@ def server_login_finding(system: SystemWindow, views: Sequence[SentinelView]) ->
     effect = "clients find no primary" if includes_primary else "cannot promote them"
     return Finding(
         CRITICAL if includes_primary else WARNING,
-        SENTINEL_LOGIN,
+        kinds.SENTINEL_LOGIN,
         system.place(),
         "Sentinels cannot log in to the servers",
         f"{listed(sentinels)} cannot log in to {listed(addresses)}. {cause} "
@@ -95,7 +89,7 @@ def peer_login_finding(system: SystemWindow, views: Sequence[SentinelView]) -> F
     request = ("SENTINEL", "CONFIG", "SET", "sentinel-pass", SENTINEL_PASSWORD)
     return Finding(
         CRITICAL if 2 * len(views) > len(system.sentinels) else WARNING,
-        SENTINEL_LOGIN,
+        kinds.SENTINEL_LOGIN,
         system.place(),
         "Sentinels cannot log in to each other",
         f"{listed(each.address for each in refusers)} refuses {listed(sentinels)}, whose sentinel-pass or "
@@ -144,7 +138,7 @@ def denied_commands(system: SystemWindow) -> Iterator[Finding]:
         denied = [name.upper() for name in suspects if system.failures(denying[0], name)]
         yield Finding(
             WARNING,
-            SENTINEL_COMMANDS,
+            kinds.SENTINEL_COMMANDS,
             system.place(),
             "The servers deny commands that the Sentinels need",
             f"{listed(node.address for node in denying)} denies {listed(denied)}, so the Sentinels do not find the "
@@ -204,12 +198,12 @@ def refused_promotion_finding(system: SystemWindow, replica: NodeSample) -> Find
         steps = request_steps(sentinel_addresses(system.sentinel_views), "Set the new name", *request)
     return Finding(
         CRITICAL,
-        SENTINEL_COMMANDS,
+        kinds.SENTINEL_COMMANDS,
         system.place(),
         "The Sentinels cannot promote a replica",
         f"{replica.address} does not execute their promotion, so each failover times out. {cause}",
         steps=steps,
         explains=("NOPERM", "EXECABORT"),
-        leads_to=(*CONSEQUENCES, *DENIALS, "down", "cut-off"),
+        leads_to=(*CONSEQUENCES, *DENIALS, kinds.DOWN, kinds.CUT_OFF),
         variant="promotion",
     )

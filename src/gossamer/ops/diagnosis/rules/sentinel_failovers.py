@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AddSentinels, Condition, Start, Stop, Task
 from gossamer.ops.diagnosis.best_copy import successor_among
-from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
 from gossamer.ops.diagnosis.recovery.role_steps import bring_back_steps, sentinel_reset_steps, start_step
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.rules.clusters import FAILOVER_BLOCKED
 from gossamer.ops.diagnosis.rules.replica_links import is_loading_data
 from gossamer.ops.diagnosis.rules.sentinels import (
     FAILOVER_S,
@@ -33,11 +33,6 @@ from gossamer.ops.sampling.sentinel_views import (
 )
 from gossamer.ops.topology.successor import NO_PRIORITY, UNSYNCHRONIZED
 
-NO_SENTINEL_QUORUM: Final = Kind(
-    "no-quorum", "Too few Sentinels are reachable to agree on a failover, or they share one ID."
-)
-NO_CANDIDATE: Final = Kind("no-candidate", "The Sentinels could promote none of the replicas.")
-
 LINK_DOWN_PERIODS: Final = 10  # of down-after-milliseconds: after that, a replica is too stale to be promoted
 BRING_SENTINELS_BACK: Final = Step("Bring the missing Sentinels back", AddSentinels())
 
@@ -57,13 +52,13 @@ def missing_quorum(system: SystemWindow) -> Iterator[Finding]:
     cause, steps = quorum_cause(system, views, [each.address for each in down_peers])
     yield Finding(
         CRITICAL,
-        NO_SENTINEL_QUORUM,
+        kinds.NO_QUORUM,
         system.place(),
         "The Sentinels cannot agree on a failover",
         f"{listed(node.address for node in lacking)}: {quorum_reply(lacking[0])}. {cause}".rstrip(),
         since=system.now - min(each.silent_s for each in down_peers) if down_peers else 0.0,
         steps=steps,
-        leads_to=("failover-blocked", "down", "cut-off"),
+        leads_to=(kinds.FAILOVER_BLOCKED, kinds.DOWN, kinds.CUT_OFF),
     )
 
 
@@ -196,7 +191,7 @@ def missing_candidate(system: SystemWindow, view: SentinelView, primary: NodeSam
         ]
     yield Finding(
         WARNING,
-        NO_CANDIDATE,
+        kinds.NO_CANDIDATE,
         system.place(),
         "The Sentinels have no replica that they could promote",
         f"{obstacles_text(system, view)}. A failover ends with NOGOODSLAVE.",
@@ -224,14 +219,14 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
         steps.append(Step(text, Task("correct-address", address), condition=has_moved))
     yield Finding(
         CRITICAL,
-        FAILOVER_BLOCKED,
+        kinds.FAILOVER_BLOCKED,
         system.place(address),
         "The primary is down, and the Sentinels do not replace it",
         failover_obstacle(system, view, are_all_stuck),
         since=system.now - view.primary.silent_s,
         steps=steps,
         explains=("READONLY", "MASTERDOWN"),
-        leads_to=("down", "cut-off", "readonly"),
+        leads_to=(kinds.DOWN, kinds.CUT_OFF, kinds.READONLY),
         variant="sentinel",
     )
 

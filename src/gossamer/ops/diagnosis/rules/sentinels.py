@@ -10,6 +10,7 @@ from typing import Final
 
 from gossamer.base.info import is_numbered
 from gossamer.ops.common.errors import ErrorCause
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import possibly_running, sentinel_failover_command, stop_step
@@ -28,17 +29,16 @@ from gossamer.ops.sampling.sentinel_views import (
     sentinel_view,
 )
 
-TILT: Final = Kind("tilt", "A Sentinel is in TILT mode.")
 SENTINEL_NAME: Final = Kind("sentinel-name", "A Sentinel does not know the primary's name.")
-SENTINEL_PRIMARY: Final = Kind(
-    "sentinel-primary", "Sentinels name a replica or a dead server, or disagree about the primary."
-)
-SENTINEL_DOWN: Final = Kind(
-    "sentinel-down", "Sentinels flag the primary as down, although it answers this tool."
-)
 
 FAILOVER_S: Final = 10.0  # Sentinels that agree need a second or two
-CONSEQUENCES: Final = ("sentinel-down", "no-quorum", "no-candidate", "failover-blocked", "two-primaries")
+CONSEQUENCES: Final = (
+    kinds.SENTINEL_DOWN,
+    kinds.NO_QUORUM,
+    kinds.NO_CANDIDATE,
+    kinds.FAILOVER_BLOCKED,
+    kinds.TWO_PRIMARIES,
+)
 
 
 def lasting_views(system: SystemWindow, holds: Callable[[SentinelView], object]) -> list[SentinelView]:
@@ -110,13 +110,13 @@ def tilt_finding(node: NodeSample) -> Finding:
     )
     return Finding(
         WARNING,
-        TILT,
+        kinds.TILT,
         Place.of(node),
         "The Sentinel is in TILT mode, and takes no part in failovers",
         "Its process was stalled for over 2 s, or its clock has jumped.",
         since=node.at - (node.info.number("sentinel_tilt_since_seconds") or 0),
         steps=(step,),
-        leads_to=("failover-blocked",),
+        leads_to=(kinds.FAILOVER_BLOCKED,),
     )
 
 
@@ -138,7 +138,7 @@ def unknown_name_finding(system: SystemWindow, ignorant: Sequence[NodeSample]) -
         f"Sentinels do not know the name {system.sample.primary_name}",
         f"{listed(addresses)} watches {known or 'nothing'}. Clients that ask there find no primary.",
         steps=steps,
-        leads_to=("no-quorum",),
+        leads_to=(kinds.NO_QUORUM,),
         variant=system.sample.primary_name,
     )
 
@@ -178,7 +178,7 @@ def distant_primary_finding(system: SystemWindow, address: str) -> Finding:
         "Sentinels name an address that does not answer here",
         "They reach the primary there, but clients outside their network cannot.",
         steps=(Step(text, Task("correct-address", address)),),
-        leads_to=("down",),
+        leads_to=(kinds.DOWN,),
         variant="sentinels-primary",
     )
 
@@ -211,14 +211,14 @@ def wrong_primary_finding(
     down_s = wrong[0].primary.seconds("s-down-time")
     return Finding(
         CRITICAL,
-        SENTINEL_PRIMARY,
+        kinds.SENTINEL_PRIMARY,
         system.place(),
         "Sentinels send clients to the wrong server",
         f"{listed(sentinel_addresses(wrong))} name {named.address}, which {state}. The primary is {primary.address}.",
         since=system.now - down_s if down_s else 0.0,
         steps=correction_steps(system, primary, wrong),
         explains=("READONLY",),
-        leads_to=(*CONSEQUENCES, "down", "readonly"),
+        leads_to=(*CONSEQUENCES, kinds.DOWN, kinds.READONLY),
     )
 
 
@@ -251,13 +251,13 @@ def flagged_primary_finding(
     text = "Check the firewall, the primary's bind and protected-mode, and their tls-replication"
     return Finding(
         CRITICAL if len(views) == len(system.sentinel_views) else WARNING,
-        SENTINEL_DOWN,
+        kinds.SENTINEL_DOWN,
         Place.of(primary),
         "Sentinels flag the primary as down, although it answers",
         f"{cause}. Clients that ask {listed(sentinel_addresses(views))} find no primary.",
         since=system.now - watched.silent_s,
         steps=(Step(text, Task("open-firewall", primary.address)),),
-        leads_to=("no-candidate",),
+        leads_to=(kinds.NO_CANDIDATE,),
     )
 
 
@@ -302,6 +302,6 @@ def announced_replicas(system: SystemWindow) -> Iterator[Finding]:
                 f"{primary.address} reports it online, but neither the Sentinels nor this tool reach it there.",
                 since=system.now - silences_s[0],
                 steps=(Step(text, Task("correct-address", address)),),
-                leads_to=("no-candidate",),
+                leads_to=(kinds.NO_CANDIDATE,),
                 variant="replica",
             )

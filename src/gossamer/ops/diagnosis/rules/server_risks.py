@@ -9,6 +9,7 @@ from typing import Final
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.commands import NEW_PASSWORD, file_command
 from gossamer.ops.common.targets import parse_address
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
@@ -30,9 +31,6 @@ PERSISTENCE_OFF: Final = Kind(
     "persistence-off",
     "Both snapshots and the AOF are off. This is critical for a primary whose empty restart would also "
     "empty its replicas.",
-)
-NO_PASSWORD: Final = Kind(
-    "no-password", "The server needs no password. This is critical if other hosts can connect."
 )
 UNUSABLE_INDEX: Final = Kind(
     "unusable-index",
@@ -126,7 +124,7 @@ def missing_password(server: Server) -> Iterator[Finding]:
         create_users = Step("Create ACL users", file_command("acl", "SUBCOMMAND"), is_alternative=True)
         yield server.finding(
             NOTICE,
-            NO_PASSWORD,
+            kinds.NO_PASSWORD,
             "Every local user has full access",
             "No password is required. Other hosts cannot connect.",
             setting_steps(window, node.system, "Set a password", *words, alternative=create_users),
@@ -134,7 +132,7 @@ def missing_password(server: Server) -> Iterator[Finding]:
     elif "bind" in settings and "protected-mode" in settings:
         yield server.finding(
             CRITICAL,
-            NO_PASSWORD,
+            kinds.NO_PASSWORD,
             "Anyone who can reach the server has full access",
             "No password is required, and other hosts can connect. Attackers scan for such servers.",
             [
@@ -145,7 +143,7 @@ def missing_password(server: Server) -> Iterator[Finding]:
     else:
         yield server.finding(
             WARNING,
-            NO_PASSWORD,
+            kinds.NO_PASSWORD,
             "No password is required",
             "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
             [

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import system_rule
@@ -41,5 +42,5 @@ def slow_disks(system: SystemWindow) -> Iterator[Finding]:
             "The member's disk is slow",
             f"Its fsyncs take {sync_us // 1000} ms. {effect}.",
             steps=steps,
-            leads_to=("quorum-lag", "slow-answers", "slow-disk", "stalls"),
+            leads_to=(kinds.QUORUM_LAG, kinds.SLOW_ANSWERS, kinds.SLOW_DISK, kinds.STALLS),
         )

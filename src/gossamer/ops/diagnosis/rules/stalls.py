@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.changed_settings import became, is_raised
+from gossamer.ops.diagnosis.changed_settings import is_raised
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.server_view import NAMED, RECENT_S, Server, duration, paragraph
 from gossamer.ops.diagnosis.steps import Step
@@ -15,18 +16,11 @@ from gossamer.ops.diagnosis.waits import EXPLAINING_SHARE, STALL_US, Waits
 from gossamer.ops.sampling.latency_events import LatencyEvent, latency_events
 from gossamer.ops.sampling.round_trips import NOTICEABLE_MS
 
-STARVED: Final = Kind(
-    "starved", "Requests wait although the server computes little, as under a container's CPU limit."
-)
 SLOW_NETWORK: Final = Kind("slow-network", "Every round trip from the tool to an idle server is slow.")
-SLOW_DISK: Final = Kind("slow-disk", "Clients wait for the AOF.", caused_by={"appendfsync": became("always")})
 MASS_EXPIRY: Final = Kind(
     "mass-expiry",
     "Removing expired keys takes a large share of the server's time.",
     caused_by={"active-expire-effort": is_raised},
-)
-STALLS: Final = Kind(
-    "stalls", "Work outside commands, such as forks, eviction or defragmentation, delays the clients."
 )
 
 REPEATED: Final = 3
@@ -73,7 +67,7 @@ def host_delays(server: Server, waits: Waits) -> Iterator[Finding]:
     elif len(waits.interrupted) >= REPEATED:
         yield server.finding(
             NOTICE,
-            STARVED,
+            kinds.STARVED,
             "The host interrupts the server",
             interruption_text(waits),
             [MORE_CPU],
@@ -108,11 +102,19 @@ def starvation(server: Server, waits: Waits) -> Finding:
         sentences.append("This tool was short of CPU time too, so measure again from another host.")
     return server.finding(
         NOTICE if is_shared else WARNING,
-        STARVED,
+        kinds.STARVED,
         "The server does not get enough CPU time",
         paragraph(*sentences),
         [MORE_CPU],
-        leads_to=["cpu", "stalls", "slow-answers", "lag", "stalled", "quorum-lag", "tilt"],
+        leads_to=[
+            kinds.CPU,
+            kinds.STALLS,
+            kinds.SLOW_ANSWERS,
+            kinds.LAG,
+            kinds.STALLED,
+            kinds.QUORUM_LAG,
+            kinds.TILT,
+        ],
     )
 
 
@@ -166,7 +168,7 @@ def mass_expiry(server: Server, waits: Waits) -> Iterator[Finding]:
         text,
         paragraph(figures, waits.sentence),
         steps_for(server, event),
-        leads_to=["cpu", "stalls"],
+        leads_to=[kinds.CPU, kinds.STALLS],
         variant=event,
     )
 
@@ -175,7 +177,7 @@ def unexplained_waits(server: Server, waits: Waits) -> Iterator[Finding]:
     if waits.blocked_share >= WAITING_SHARE and not (waits.is_starved or waits.waits_for_disk):
         yield server.finding(
             NOTICE,
-            STALLS,
+            kinds.STALLS,
             "The server waits although it has work",
             f"Outside commands, it was neither idle nor computing for {waits.blocked_share:.0%} of the time.",
             FASTER_DISK if server.growth("aof_current_size") else [MORE_CPU],
@@ -207,11 +209,11 @@ def slow_disk(server: Server, waits: Waits, events: Sequence[LatencyEvent]) -> I
         )
     yield server.finding(
         severity,
-        SLOW_DISK,
+        kinds.SLOW_DISK,
         "Clients wait for the disk",
         paragraph(why, waits.sentence),
         steps,
-        leads_to=["cpu", "slow-answers"],
+        leads_to=[kinds.CPU, kinds.SLOW_ANSWERS],
     )
 
 
@@ -222,7 +224,7 @@ def defragmentation(server: Server, waits: Waits) -> Finding | None:
         return None
     return server.finding(
         WARNING if percent > DEFRAG_PERCENT or waits.wait_ms else NOTICE,
-        STALLS,
+        kinds.STALLS,
         "Active defragmentation delays the clients",
         paragraph(
             f"activedefrag takes up to {percent:.0f}% of its time, as active-defrag-cycle-max allows.",
@@ -230,7 +232,7 @@ def defragmentation(server: Server, waits: Waits) -> Finding | None:
         ),
         steps_for(server, "active-defrag-cycle"),
         variant="defragmentation",
-        leads_to=["cpu", "starved"],
+        leads_to=[kinds.CPU, kinds.STARVED],
     )
 
 
@@ -242,7 +244,7 @@ def eviction(server: Server, waits: Waits) -> Finding | None:
         return None
     return server.finding(
         WARNING if waits.wait_ms else NOTICE,
-        STALLS,
+        kinds.STALLS,
         "Eviction delays the clients",
         paragraph(
             f"It has evicted {number_of(evicted, 'key')} {server.span}, and was above its maxmemory of "
@@ -251,7 +253,7 @@ def eviction(server: Server, waits: Waits) -> Finding | None:
         ),
         steps_for(server, "eviction-cycle"),
         variant="eviction",
-        leads_to=["cpu", "starved"],
+        leads_to=[kinds.CPU, kinds.STARVED],
     )
 
 
@@ -273,7 +275,7 @@ def forks(server: Server) -> Finding | None:
         why += f' The setting save is "{points}".'
     return server.finding(
         WARNING if is_frequent and (fork_us >= STALL_US or count > 1) else NOTICE,
-        STALLS,
+        kinds.STALLS,
         "The server stalls whenever it forks",
         why,
         FEWER_FORKS,
@@ -298,13 +300,13 @@ def recorded_stall(
     worst = max(now or events, key=lambda each: (each.name.endswith("-del"), each.duration_ms))
     return server.finding(
         WARNING if now else NOTICE,
-        STALLS,
+        kinds.STALLS,
         "The server has stalled outside commands",
         events_text(now or events),
         steps_for(server, worst.name),
         since=server.our_time(worst.at),
         is_lower_bound=True,
-        leads_to=["starved", "slow-answers"],
+        leads_to=[kinds.STARVED, kinds.SLOW_ANSWERS],
     )
 
 

@@ -10,13 +10,13 @@ from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import Secret, file_command, restore_command, tool_command
 from gossamer.ops.data import mixed_releases
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AddReplicas, Condition, Start, Task, Upgrade
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.risks import entry_server, ignore_step, place_at, setting_steps, system_risk
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.rules.cluster_requests import OPEN_SLOTS, RESHARDING
 from gossamer.ops.diagnosis.rules.host_risks import shared_hosts
-from gossamer.ops.diagnosis.rules.replica_links import MASTERAUTH
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.diagnosis.window import Window
@@ -265,13 +265,13 @@ def few_voters(system: SystemWindow) -> Iterator[Finding]:
 
 @sample_rule(rank=90, is_risk=True)
 def stale_masterauth(window: Window) -> Iterator[Finding]:
-    failing = {each.place.server for each in window.findings if each.kind == MASTERAUTH}
+    failing = {each.place.server for each in window.findings if each.kind == kinds.MASTERAUTH}
     for stale in window.evidence.stale_logins:
         if str(stale.server) not in failing:
             place = place_at(window, stale.server)
             yield Finding(
                 WARNING,
-                MASTERAUTH,
+                kinds.MASTERAUTH,
                 place,
                 "Its masterauth is missing or out of date",
                 str(stale),
@@ -282,7 +282,7 @@ def stale_masterauth(window: Window) -> Iterator[Finding]:
         place = place_at(window, address)
         yield Finding(
             WARNING,
-            MASTERAUTH,
+            kinds.MASTERAUTH,
             place,
             "Its search queries cannot reach the other shards",
             "A query logs in to every primary with masterauth, which is missing or out of date.",
