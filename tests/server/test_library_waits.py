@@ -99,6 +99,10 @@ def test_a_replica_answers_while_its_primarys_write_waits(write):
         assert primary.info("stats")["sync_full"] == "1"
 
 
+def requests_of_other_shards(node):
+    return node.info("commandstats").get("cmdstat_replconf", "").partition(",")[0]
+
+
 def test_another_shard_answers_while_a_definition_waits():
     with ClusterOfProcesses(["gossamer"], shards=2) as cluster:
         first, second = cluster.nodes
@@ -107,8 +111,13 @@ def test_another_shard_answers_while_a_definition_waits():
             wait_until(
                 lambda: not client.call(*"FT.CREATE words SCHEMA t TEXT".split()).is_error, what="an index"
             )
+            before = requests_of_other_shards(first)
             client.send(*CREATE)
             wait_for_import(second)
+            wait_until(
+                lambda: requests_of_other_shards(first) != before, what="the other shard's own request"
+            )
+            second.value("PING")  # by now it has the answer
             assert second.value("FT._LIST") == [b"words"]
             gate.unlink()
             assert client.read().plain() == b"OK"

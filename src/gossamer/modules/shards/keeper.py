@@ -18,6 +18,7 @@ LOCK_LEASE_MS: Final = 30_000
 EXCHANGE_PERIOD_MS: Final = 1000
 DENIED_PERIOD_MS: Final = 10_000  # longer, because each refused login counts as an error on the other node
 SAVE_RETRY_MS: Final = 1000
+LIBRARY_POLL_MS: Final = 10
 UNCHECKED_MAX: Final = 100_000
 WARNING_PERIOD_MS: Final = 3_600_000
 
@@ -99,6 +100,11 @@ class Keeper:
             "problem": next((problems[name] for name in entries if name in problems), None),
         }
 
+    def awaits_library(self, encoded: bytes) -> bool:
+        """Whether these definitions need NumPy, which a thread is then importing."""
+        # The definition of every VECTOR field has this option.
+        return encoded.find(b"DISTANCE_METRIC") >= 0 and self.engine.state.awaits_library("numpy", 0.0)
+
     def store(self, entries: Entries) -> None:
         """Merge entries into this node's copy. Raises CommandError if that cannot be saved."""
         if len(self.network.primaries()) > 1:
@@ -164,6 +170,8 @@ class Keeper:
             if answer.status == OK:
                 merged = Merged(answer.message)
                 self.network.record_digest(node, merged.digest)
+                while any([self.awaits_library(content) for _, content in merged.entries.values()]):
+                    yield LIBRARY_POLL_MS
                 if merged.entries:
                     self.store(merged.entries)
             elif answer.status == DENIED or answer.status == FAILED or answer.status == REJECTED:

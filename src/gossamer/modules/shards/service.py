@@ -127,9 +127,8 @@ class Shards(ShardBackend):
         is_old = not isinstance(decoded, dict)
         asked: Request = new_request(decoded) if is_old else decoded
         client.propagate_nothing()
-        # The definition of every VECTOR field has this option.
-        if asked.get("operation") == b"merge" and request.find(b"DISTANCE_METRIC") >= 0:
-            if not client.deny_blocking and self.engine.state.awaits_library("numpy", 0.0):
+        if asked.get("operation") == b"merge" and not client.deny_blocking:
+            if self.keeper.awaits_library(request):
                 client.wait_for(LIBRARY, 0)
                 return
         # With `durability quorum`, the answer waits for a commit.
