@@ -89,3 +89,16 @@ def test_only_a_sentinel_that_names_another_member_gets_pong_from_a_stalled_prim
             assert sentinel.call("PING").is_error == is_error
         sentinel.call("PUBLISH", "__sentinel__:hello", "no hello")
         assert sentinel.call("PING").is_error
+
+
+def test_a_stalled_primary_that_a_sentinel_promotes_again_answers_its_ping_for_a_while():
+    with Servers() as servers:
+        primary, *others = servers.group()
+        for member in others:
+            member.crash()
+        sentinel = servers.enter_context(primary.client())
+        sentinel.call("CLIENT", "SETNAME", "sentinel-00000000-cmd")
+        wait_until(lambda: sentinel.call("PING").is_error)
+        promotion, ping = sentinel.pipeline([["SLAVEOF", "NO", "ONE"], ["PING"]])
+        assert not promotion.is_error and not ping.is_error
+        wait_until(lambda: sentinel.call("PING").is_error)

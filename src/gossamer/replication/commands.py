@@ -123,7 +123,9 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
     if argv[1].lower() == b"no" and argv[2].lower() == b"one":
         replicas_of(client).safe_start.confirm()
         group_of(client).confirm_data()
-        if not changing.is_primary():
+        if changing.is_primary():
+            replicas_of(client).quorum.on_promoted_again()
+        else:
             changing.promote()
             link.log.notice(f"MASTER MODE enabled (user request from '{describe(client)}')")
         client.reply.ok()

@@ -36,6 +36,9 @@ class QuorumHooks:
     def on_promoted(self) -> None:
         """Called when this server stops following a primary. It writes only after `Role.start_writing()`."""
 
+    def on_promoted_again(self) -> None:
+        """Called for REPLICAOF NO ONE on a primary: a Sentinel has chosen it, and is about to send it replicas."""
+
     def introduction(self) -> list[bytes]:
         """The request by which a replica states its position before PSYNC."""
         return []

@@ -116,6 +116,7 @@ class QuorumService(QuorumHooks):
         self.is_started: bool = False  # the data set was loaded
         self.has_timer: bool = False
         self.waiting_ticks: i64 = 0  # ticks since data commands began to wait for an election
+        self.pong_ticks: i64 = 0  # ticks for which Sentinels still get PONG, after they chose this primary
         self.is_congested: bool = False  # it serves, but is stalled or has too many uncommitted bytes
         self.ticked_us: i64 = 0  # the time and the end of the stream at the last tick
         self.ticked_offset: i64 = 0
@@ -344,6 +345,11 @@ class QuorumService(QuorumHooks):
         self.machine.address = own_address(self.link, self.local_host)  # replicas may be attached already
         self.machine.become_primary(self.control.primary_had_no_group())
 
+    def on_promoted_again(self) -> None:
+        if self.machine.state != OFF:
+            self.pong_ticks = TIMEOUT_TICKS
+            self.update_admission()
+
     def introduction(self) -> list[bytes]:
         # R14: data that was set aside counts, so that an empty primary cannot found a group with this node.
         has_data: bool = self.engine.keyspace.size() > 0 or self.awaits_repair()
@@ -531,6 +537,7 @@ class QuorumService(QuorumHooks):
             self.has_timer = False
             return -1
         self.waiting_ticks += 1
+        self.pong_ticks = max(self.pong_ticks - 1, 0)
         machine.give_up_ticks = self.engine.config.settings.quorum_timeout * SECOND_TICKS
         self.allow_for_slow_writes()
         machine.tick()
@@ -644,7 +651,11 @@ class QuorumService(QuorumHooks):
     def needs_successor(self) -> bool:
         """Whether Sentinels should count this primary as down. A failover would only interrupt a transfer."""
         machine = self.machine
-        if machine.is_stalled or self.group.refusal_to_serve():
+        if self.group.refusal_to_serve():
+            return True
+        if self.pong_ticks > 0:
+            return False
+        if machine.is_stalled:
             return True
         if not self.is_unavailable() or (machine.source is not None and self.link.state > HANDSHAKE):
             return False
