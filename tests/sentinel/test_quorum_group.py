@@ -35,7 +35,8 @@ def test_a_replica_outside_the_group_is_not_promoted_whatever_its_priority():
 
 
 @pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
-def test_a_quorum_whose_members_are_all_primaries_recovers_unaided(kind):
+@pytest.mark.parametrize("survivors", [3, 2])
+def test_a_quorum_whose_members_are_all_primaries_recovers_unaided(kind, survivors):
     with Servers() as servers:
         members = servers.group()
         assert members[0].value("SET", "key", "value") == b"OK"
@@ -59,6 +60,8 @@ def test_a_quorum_whose_members_are_all_primaries_recovers_unaided(kind):
             return b"quorum_state:serving" in read_from(member, "INFO").value
 
         with sentinel.standing_still():
+            while len(members) > survivors:
+                members.pop().crash()
             for member in members[1:]:
                 assert member.value("REPLICAOF", "NO", "ONE") == b"OK"
             wait_until(lambda: all(map(fails_ping, members)))

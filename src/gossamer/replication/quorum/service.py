@@ -66,6 +66,7 @@ SLOW_WRITE_FACTOR: Final = 3  # how many times as long as the primary a replica 
 TRANSFER_BYTES_PER_TICK: Final = 1 << 20  # the least that a replica is expected to receive and store
 RESERVED_LINKS: Final = 32  # descriptors that clients leave to members, even under a low limit of open files
 SECOND_TICKS: Final = 1000 // TICK_MS
+DEMOTION_TICKS: Final = 30 * SECOND_TICKS  # within which Sentinels make a former primary a replica
 STARTING_TICKS: Final = (
     2 * TIMEOUT_TICKS
 )  # for a member to find its primary, and to learn how far behind it is
@@ -346,8 +347,8 @@ class QuorumService(QuorumHooks):
         self.machine.become_primary(self.control.primary_had_no_group())
 
     def on_promoted_again(self) -> None:
-        if self.machine.state != OFF:
-            self.pong_ticks = TIMEOUT_TICKS
+        if self.machine.state != OFF and self.machine.is_member(self.machine.vote.member_id):
+            self.pong_ticks = DEMOTION_TICKS
             self.update_admission()
 
     def introduction(self) -> list[bytes]:
@@ -675,12 +676,13 @@ class QuorumService(QuorumHooks):
         return not machine.was_promoted or self.waiting_ticks >= TIMEOUT_TICKS
 
     def other_members(self) -> list[bytes]:
-        """Their addresses; none if this node could not lead them."""
+        """Their addresses."""
         membership = self.machine.membership
-        own = None if membership is None else membership.find(self.machine.vote.member_id)
-        if membership is None or own is None or self.lacks_setup():
+        if membership is None or self.lacks_setup():
             return []
-        return [member.address for member in membership.members if member.address not in (own.address, b"")]
+        own = membership.find(self.machine.vote.member_id)
+        address = self.machine.address if own is None else own.address
+        return [member.address for member in membership.members if member.address not in (address, b"")]
 
     def update_admission(self) -> None:
         """Decide whether data commands run, wait or are refused, and whether PING fails.
