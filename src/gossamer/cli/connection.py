@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
 DEFAULT_TARGET: Final = "127.0.0.1:6379"
 SYMPTOMS: Final = (
-    "slowlog|get latency|latest acl|log acl|users client|list"  # the probes of `doctor` and `stat`
+    "slowlog|get latency|latest acl|log acl|users client|list ping"  # the probes of `doctor` and `stat`
 )
 DISCOVERY: Final = "info cluster|nodes readonly"  # the commands that find and reach each server of a system
 # A snapshot, without the rights of a replica. On Redis, any other REPLCONF rule would allow announcing an address,

@@ -163,6 +163,14 @@ class DoctorsOperator(Operator):
     def holds_still_down(self, server):
         return not self.server_at(server).is_running
 
+    def holds_ran_last(self, server, *others):
+        """As the ends of their logs would tell. The injector lists the servers in the order in which they went down."""
+        named = [each for each in self.scenario.injector.down if str(each) in (server, *others)]
+        return named[-1:] == [self.server_at(server)]
+
+    def holds_started(self, server):
+        return self.server_at(server).is_running
+
     def holds_has_primary(self):
         return any(each.info().get("role") == "master" for each in self.system.servers)
 

@@ -9,7 +9,7 @@ from gossamer.ops.admin.replication_login import StaleLogin
 from gossamer.ops.common.membership import NotAMember
 from gossamer.ops.common.reports import Report
 from gossamer.ops.common.targets import Address
-from gossamer.ops.sampling.local_host import FileLimit, HostFacts, LogLine
+from gossamer.ops.sampling.local_host import FileLimit, HostFacts
 from gossamer.ops.sampling.samples import NodeSample
 
 
@@ -57,7 +57,7 @@ class Evidence:
     connection_holders: dict[str, str] = field(default_factory=dict)  # of those at maxclients
     file_limits: dict[str, FileLimit] = field(default_factory=dict)  # of those that have reached it
     other_listeners: dict[str, list[str]] = field(default_factory=dict)  # where their port is open instead
-    stopped_logs: dict[str, list[LogLine]] = field(default_factory=dict)  # of those that do not run
+    silent_hosts: dict[str, HostFacts] = field(default_factory=dict)  # of those that are down or blocked
 
     # By the name of a system: why only its seeds were asked.
     undiscovered: dict[str, Exception] = field(default_factory=dict)

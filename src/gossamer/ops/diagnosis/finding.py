@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Final, Protocol, Self, TypeVar
 
 from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
@@ -125,7 +126,8 @@ class Finding:
 
     def own_remedy(self, printer: CommandPrinter = PLAIN_PRINTER) -> str:
         """The steps as one paragraph, with the commands in backticks."""
-        return " ".join(step.sentence(printer, self.place.system) for step in self.steps)
+        sentences = (step.sentence(printer, self.place.system) for step in self.steps)
+        return " ".join(sentence for sentence, _ in groupby(sentences))  # several servers can share one
 
     def remedy(self, printer: CommandPrinter = PLAIN_PRINTER) -> str:
         """The field `remedy` in JSON. It is read without the plan, so it mentions the precautions."""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding
 
 PLACES_SHOWN: Final = 3
 CULPRITS_SHOWN: Final = 2
+SAME_TIME_S: Final = 60.0
 
 
 def likeness(finding: Finding) -> tuple[str, str, str]:
@@ -23,6 +25,32 @@ def grouped(findings: Iterable[Finding]) -> list[list[Finding]]:
     for finding in findings:
         groups.setdefault(likeness(finding), []).append(finding)
     return list(groups.values())
+
+
+def without_repeats(findings: Iterable[Finding]) -> list[Finding]:
+    """For display: join the findings that say the same of several servers, at about the same time."""
+    joined: dict[object, list[Finding]] = {}
+    for finding in findings:
+        scope = None if finding.place.servers else finding.place
+        same = joined.setdefault(
+            (likeness(finding), finding.text, finding.explanation(), finding.who, scope), []
+        )
+        at = next(
+            (at for at, each in enumerate(same) if abs(each.since - finding.since) <= SAME_TIME_S), None
+        )
+        if at is None:
+            same.append(finding)
+            continue
+        first = same[at]
+        same[at] = replace(
+            first,
+            place=replace(
+                first.place, servers=tuple(dict.fromkeys((*first.place.servers, *finding.place.servers)))
+            ),
+            since=min(first.since, finding.since),
+            steps=(*first.steps, *finding.steps),
+        )
+    return [finding for same in joined.values() for finding in same]
 
 
 def worst_by_server(findings: Iterable[Finding]) -> dict[str, Finding]:

@@ -12,11 +12,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.diagnosis import server_log
-from gossamer.ops.diagnosis.server_log import first_group, matching, quotation
+from gossamer.ops.diagnosis.server_log import first_group, matching, quotations
 from gossamer.ops.sampling.local_host import LogLine
 
 PREAMBLE_S: Final = 2.0  # a process can log some warnings before its start
-ERRORS_QUOTED: Final = 2  # the last line of a failed start often says only that it ends
+ERRORS_QUOTED: Final = 3  # the last line often says only that the process ends
+LAST_ERRORS_S: Final = 60.0  # Redis logs a repeated write error every 30 s
 
 
 @dataclass
@@ -67,21 +68,30 @@ class Run:
             return bool(own) and not own[-1].is_warning  # it has ended while it loaded its data
         return any(not line.is_warning for line in own)
 
-    def start_errors(self) -> str:
-        """The quoted errors if it has failed to start; otherwise empty."""
-        if self.is_server():
-            return ""
-        warnings = [line for line in self.lines if line.is_warning]
-        harmless = matching(server_log.START_ADVICE, warnings)
-        errors = [line for line in warnings if line not in harmless]
-        return " and ".join(map(quotation, errors[-ERRORS_QUOTED:]))
+    def has_failed_to_start(self) -> bool:
+        return not self.is_server() and bool(self.last_errors())
+
+    def last_errors(self) -> list[LogLine]:
+        """The warnings with which its log ends, the oldest first; none if it has gone on to log something else."""
+        if not self.lines[-1].is_warning:
+            return []
+        warnings = [
+            line for line in self.lines if line.is_warning and line.at >= self.ended_at - LAST_ERRORS_S
+        ]
+        errors = {line.text: line for line in warnings if not matching(server_log.START_ADVICE, [line])}
+        return sorted(errors.values(), key=lambda line: line.at)[-ERRORS_QUOTED:]
+
+    def exit_errors(self) -> list[LogLine]:
+        """Its last errors, if they say that it gives up."""
+        errors = [] if self.has_shut_down else self.last_errors()
+        return errors if matching(server_log.EXIT, errors[-1:]) else []
 
     def crash_quotation(self) -> str:
         """The first line of its crash report, and the place of a failed assertion; empty if it has no report."""
         lines = matching(server_log.CRASH, self.lines)[:1]
         if lines:
             lines += matching(server_log.ASSERTION_PLACE, self.lines)[:1]
-        return " and ".join(map(quotation, lines))
+        return quotations(lines)
 
     def ending(self) -> str:
         """A sentence that says how it has ended."""
@@ -89,6 +99,10 @@ class Run:
             return "It was shut down."
         if crash := self.crash_quotation():
             return f"Its log says {crash}."
+        if errors := self.exit_errors():
+            return f"It has exited: its log ends with {quotations(errors)}."
+        if errors := self.last_errors():
+            return f"Its log ends with {quotations(errors)}, and has no shutdown."
         return "It has logged neither a shutdown nor a crash, as after SIGKILL, the OOM killer or a host failure."
 
 
@@ -166,6 +180,14 @@ def are_concurrent(other: Run, present: Run, running: Container[str]) -> bool:
 
 
 def last_run(lines: Sequence[LogLine], port: int) -> Run | None:
-    """The last run of the server with this port."""
-    runs = with_port(runs_in(lines), str(port))
-    return runs[-1] if runs else None
+    """The last run in the log that is configured for this port.
+
+    The line with the port is missing after a long run, and after an early failure. Such a run is this server's, unless
+    the log shows that it is shared.
+    """
+    runs = [run for run in runs_in(lines) if run.is_server() or run.port or run.last_errors()]
+    if {run.port for run in runs} <= {"", str(port)}:
+        own = [run for run in runs if run.has_logged_start or not all(line.is_of_child for line in run.lines)]
+    else:
+        own = with_port(runs, str(port))
+    return own[-1] if own else None

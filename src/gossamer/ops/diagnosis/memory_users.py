@@ -9,7 +9,14 @@ from typing import Final, NamedTuple
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.rules.consumer_groups import MANY_PENDING
-from gossamer.ops.diagnosis.rules.queues import LONG, consumer_step, is_consuming, is_queue, survey_name
+from gossamer.ops.diagnosis.rules.queues import (
+    LONG,
+    consumer_step,
+    is_consuming,
+    is_queue,
+    largest_database,
+    survey_name,
+)
 from gossamer.ops.diagnosis.server_view import Server, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.diagnosis.window import part_of
@@ -66,6 +73,18 @@ def memory_users(server: Server) -> Iterator[MemoryUser]:
     yield from (large_key(server, key) for key in survey.keys[:1])
     yield from unnamed_strings(server, max((key.size for key in survey.keys), default=0))
     yield from (large_prefix(server, prefix) for prefix in survey.prefixes[:1])
+    if survey.unexplained_bytes:
+        text = (
+            f"About {size_text(survey.unexplained_bytes)} may be in large keys that were not found, "
+            "because the search ended before it had seen all keys."
+        )
+        yield MemoryUser(
+            survey.unexplained_bytes, text, (largest_keys_step(server, largest_database(server)),)
+        )
+
+
+def largest_keys_step(server: Server, database: int) -> Step:
+    return Step("Find the largest keys", server.cli("-n", database, "--memkeys"), phase=PREVENT)
 
 
 def large_prefix(server: Server, prefix: Prefix) -> MemoryUser:
@@ -96,7 +115,7 @@ def unnamed_strings(server: Server, named_bytes: int) -> Iterator[MemoryUser]:
         for megabytes, count in re.findall(r"(\d+)M=(\d+)", counts):
             if (least := int(megabytes) << 20) > named_bytes:
                 text = f"Strings of {size_text(least)} to {size_text(2 * least)} in database {database}: {count}."
-                step = Step("Find the largest keys", server.cli("-n", database, "--memkeys"), phase=PREVENT)
+                step = largest_keys_step(server, database)
                 yield MemoryUser(least * int(count), text, (step,), is_cache=int(count) > 1)
 
 

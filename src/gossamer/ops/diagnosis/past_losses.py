@@ -24,6 +24,7 @@ from gossamer.ops.diagnosis.rules.latency import culprit
 from gossamer.ops.diagnosis.server_view import RECENT_S, Server, command_text, duration
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.client_list import FLUSHES
+from gossamer.ops.sampling.data_files import FileHead
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 from gossamer.ops.sampling.slow_log import slow_commands
 
@@ -53,6 +54,7 @@ class Loss:
     commands: tuple[str, ...] = ()  # of FLUSHES
     databases: list[int] = field(default_factory=list)  # that have lost keys, if that is known
     variant: str = ""  # see `Finding.variant`
+    snapshot: FileHead | None = None  # one that has the keys, and that the start has ignored
 
 
 def is_flushed_routinely(node: NodeSample, commands: tuple[str, ...]) -> bool:
@@ -234,11 +236,14 @@ def stale_start(server: Server) -> Loss | None:
     return Loss(EMPTIED, text, why, at, is_serious=False, variant="possibly-old-snapshot")
 
 
+def was_replica(node: NodeSample) -> bool:
+    return count(node, "second_repl_offset") > 0 or count(node, "total_net_repl_input_bytes") > 0
+
+
 def has_started_empty(node: NodeSample) -> bool:
     """Whether it has only the keys that clients have written since its start."""
     keys = node.info.known_key_count()
-    was_replica = count(node, "second_repl_offset") > 0 or count(node, "total_net_repl_input_bytes") > 0
-    if keys is None or was_replica or count(node, "rdb_last_load_keys_loaded"):
+    if keys is None or was_replica(node) or count(node, "rdb_last_load_keys_loaded"):
         return False
     return keys <= successes(node, WRITES) and not successes(node, FLUSHES)
 

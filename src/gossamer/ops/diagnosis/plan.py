@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import groupby
 
 from gossamer.ops.common.advice import PLAIN_PRINTER, CommandPrinter
 from gossamer.ops.common.console import printable
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Action
+from gossamer.ops.diagnosis.actions import Action, Task
 from gossamer.ops.diagnosis.causes import Cause, by_cause
 from gossamer.ops.diagnosis.finding import NOTICE, Finding
+from gossamer.ops.diagnosis.groups import listed
 from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, login_note, with_alternatives
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample, Sample
 
@@ -47,6 +49,8 @@ class PlannedStep:
     command: str  # as it is typed into a shell; empty if the step is done by hand
     kinds: tuple[str, ...]  # of the findings that ask for it
     lacks_rights: bool = False  # the command needs another login than the user's
+    servers: tuple[str, ...] = ()  # if it stands for the same step on each of them
+    skipped: int = 0  # the earlier steps that were merged, by which its number in JSON is higher
 
     @property
     def heading(self) -> str:
@@ -55,7 +59,8 @@ class PlannedStep:
         if self.step.is_alternative:
             label = " " * len(label)
         end = ":" if self.command else "."
-        return f"{label} {self.step.heading()}{login_note(self.lacks_rights)}{end}"
+        where = f" (for each of {listed(self.servers)})" if len(self.servers) > 1 else ""
+        return f"{label} {self.step.heading()}{where}{login_note(self.lacks_rights)}{end}"
 
     def document(self) -> dict[str, object]:
         step = self.step
@@ -160,3 +165,33 @@ def numbered_steps(causes: Sequence[Cause], printer: CommandPrinter = PLAIN_PRIN
             step = replace(step, is_alternative=index > 0)
             planned.append(PlannedStep(number, step, command, kinds, lacks_rights))
     return planned
+
+
+def notice_steps(notices: Sequence[Finding], printer: CommandPrinter = PLAIN_PRINTER) -> list[PlannedStep]:
+    """The notices' own steps. Their precautions belong to another finding, and are in its plan."""
+    return shown_steps(numbered_steps([Cause(replace(each, precautions=())) for each in notices], printer))
+
+
+def shown_steps(steps: Sequence[PlannedStep]) -> list[PlannedStep]:
+    """The steps for people: tasks that read the same are one. A program gets each task with its own server.
+
+    A task is never moved across a command or another action, on which it may depend.
+    """
+    shown: list[PlannedStep] = []
+    tasks: dict[tuple[str, ...], int] = {}  # their positions, by their lines
+    for _, members in groupby(steps, lambda each: each.number):
+        choice = list(members)
+        actions = [each.step.action for each in choice]
+        if not all(isinstance(action, Task) for action in actions):
+            tasks.clear()
+        elif (at := tasks.setdefault(tuple(each.step.heading() for each in choice), len(shown))) < len(shown):
+            servers = filter(None, (*shown[at].servers, task_server(shown[at]), task_server(choice[0])))
+            shown[at] = replace(shown[at], servers=tuple(dict.fromkeys(servers)))
+            continue
+        number = shown[-1].number + 1 if shown else 1
+        shown += [replace(each, number=number, skipped=each.number - number) for each in choice]
+    return shown
+
+
+def task_server(planned: PlannedStep) -> str:
+    return planned.step.action.server if isinstance(planned.step.action, Task) else ""

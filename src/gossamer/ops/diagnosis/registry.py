@@ -14,7 +14,6 @@ from gossamer.ops.diagnosis.rule import Rule
 # Earlier releases reported these, so `--ignore` accepts them.
 RETIRED_KINDS: Final = (
     "aborted-transactions",
-    "sentinel-clients",
     "short-ttl",
     "stuck-lock",
     "wrong-database",

@@ -8,7 +8,7 @@ Invariant: a line leaves this module only through `quotation`, which cuts it bef
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,7 +16,7 @@ from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import Kind
 from gossamer.ops.diagnosis.server_view import RECENT_S, Server
-from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.steps import REPAIR, Step
 from gossamer.ops.sampling.client_list import client_fields
 from gossamer.ops.sampling.local_host import HostFacts, LogLine
 
@@ -25,7 +25,7 @@ QUOTATION_MAX: Final = 200  # characters
 # Servers put arguments, values and buffers into quotes, or after the description of a client.
 REQUEST_CONTENTS: Final = re.compile(
     r"""
-    (?<!\w) b? ['"`] (?! -[A-Z]+[ ] | (?:P?SYNC|PING)['`] )  # except an error reply, or a replica's own command
+    (?<!\w) b? ['"`] (?! -[A-Z]+[ ] | (?:P?SYNC|PING|always)['`] )  # except an error reply, and the server's words
     | \b id=\d | \b argv\[ | \b with[ ]args | \b qbuf
     | (?<=spoke[ ]nonsense:) [ ] (?!-)
     """,
@@ -33,7 +33,7 @@ REQUEST_CONTENTS: Final = re.compile(
 )
 WRITE_FAILURE: Final = (
     r"Failed (opening|trying to open)|Write error|Error (writing|moving)|Opening the|Can't open"
-    r"|Can't .*fork: |Background .*terminated by signal"
+    r"|Can't .*fork: |Background .*terminated by signal|Short write while|Fail to fsync|Can't persist AOF"
 )
 HANDSHAKE_FAILURE: Final = "Error accepting a client connection"
 CLOSINGS: Final = {
@@ -47,6 +47,11 @@ START_ADVICE: Final = r"oO0|WARNING|Warning: no config|\w+ version=|Configuratio
 PORT: Final = r"(?:Running mode=\w+, port=|Port: )(\d+)"
 READY: Final = "Ready to accept connections|The server is now ready to accept connections"
 SHUTDOWN: Final = r"\w+ is now ready to exit"
+EXIT: Final = r".*\b([Ee]xiting|aborting)\b"  # as a run's last warning
+BLOCKING: Final = r".*Blocking until there is space"
+NEW_AOF: Final = (
+    r"Creating AOF base file .* on server start|appendonly is on and there is no append only file"
+)
 CRASH: Final = (
     r"\w+ \S+ crashed by signal|Out Of Memory allocating|Guru Meditation|=== (RECURSIVE )?ASSERTION FAILED"
     r"|\w+ ends because of a bug"
@@ -63,9 +68,9 @@ class Repair:
     task: str
     text: str
 
-    def step(self, server: Server) -> Step:
-        address, directory = server.node.address, server.settings.get("dir") or "its directory"
-        return Step(self.text.format(server=address, dir=directory), Task(self.task, address))
+    def step(self, address: str, directory: str | None = None, phase: int = REPAIR) -> Step:
+        text = self.text.format(server=address, dir=directory or "its directory")
+        return Step(text, Task(self.task, address), phase=phase)
 
 
 @dataclass(frozen=True)
@@ -77,6 +82,14 @@ class Topic:
     repair: Repair
 
 
+# A limit that prlimit has raised ends with the process.
+FOR_GOOD: Final = "with prlimit, and in its service's settings for the next start"
+FREE_SPACE: Final = Repair(
+    "fix-directory", "Free space for {server} in {dir}, or raise its quota or its limit for file sizes"
+)
+RAISE_FILE_SIZE: Final = Repair(
+    "raise-file-size-limit", "Raise the limit for file sizes (ulimit -f) of {server} " + FOR_GOOD
+)
 FILES: Final = Topic(
     WRITE_FAILURE, RECENT_S, Repair("fix-directory", "Let {server} write its files in {dir}")
 )
@@ -97,7 +110,7 @@ HANDSHAKES: Final = Topic(
 ACCEPTING: Final = Topic(
     "Accepting client.*Too many open files",
     FRESH_S,
-    Repair("raise-file-limit", "Raise the limit of open files of {server} with prlimit"),
+    Repair("raise-file-limit", "Raise the limit of open files of {server} " + FOR_GOOD),
 )
 HTTP_REQUESTS: Final = Topic(
     "Possible SECURITY ATTACK.*POST or Host:",
@@ -107,15 +120,17 @@ HTTP_REQUESTS: Final = Topic(
 # For the errors whose words do not tell what to do.
 SPECIAL_REPAIRS: Final = {
     "fork: Cannot allocate memory": Repair(
-        "allow-overcommit", "Set vm.overcommit_memory to 1 on the host of {server}"
+        "allow-overcommit",
+        "Set vm.overcommit_memory to 1 on the host of {server}, with sysctl and in /etc/sysctl.conf",
     ),
     "fork: Resource temporarily unavailable": Repair(
-        "raise-process-limit", "Raise the limit for processes of {server} (ulimit -u, pids.max)"
+        "raise-process-limit",
+        "Raise the limit for processes (ulimit -u, pids.max) of {server}, also for its next start",
     ),
     r"by signal 9\b": Repair("add-memory", "Give {server} enough memory that the OOM killer spares its fork"),
-    r"File too large|by signal 25\b": Repair(
-        "raise-file-size-limit", "Raise the limit for file sizes (ulimit -f) of {server} with prlimit"
-    ),
+    r"File too large|by signal 25\b": RAISE_FILE_SIZE,
+    "No space left on device|[Qq]uota exceeded|Short write while": FREE_SPACE,
+    "Input/output error": Repair("fix-directory", "Repair the disk on which {server} has {dir}"),
     "RDB format version": Repair("upgrade-replica", "Install the release of its primary for {server}"),
     "wrong version number": Repair(
         "fix-client-tls", "Turn TLS on in these clients (rediss://): they send plain text"
@@ -177,20 +192,39 @@ def recent_lines(server: Server, pattern: str, span_s: float) -> list[LogLine]:
     return [line for line in matching(pattern, host_facts(server).log) if line.at >= server.node.at - span_s]
 
 
+def quotations(lines: Iterable[LogLine]) -> str:
+    return " and ".join(dict.fromkeys(map(quotation, lines)))
+
+
+def repair_for(errors: Sequence[str], facts: HostFacts, usual: Repair) -> Repair:
+    """The repair that a server's errors call for, from its log or its replies."""
+    special = (
+        each for error in errors for pattern, each in SPECIAL_REPAIRS.items() if re.search(pattern, error)
+    )
+    repair = next(special, usual)
+    # Redis and Valkey report every short write as a full disk.
+    is_limited = repair is FREE_SPACE and facts.file_size_limit and not facts.directory_fault
+    return RAISE_FILE_SIZE if is_limited else repair
+
+
+def fault_sentence(facts: HostFacts, directory: str | None = None) -> str:
+    return f'A new file in {directory or "its directory"} would get "{facts.directory_fault}".'
+
+
 def logged_error(server: Server, topic: Topic) -> LoggedError | None:
     """The server's latest error of this topic. For FILES, a fault of its directory stands in for a line."""
+    facts, address, directory = host_facts(server), server.node.address, server.settings.get("dir")
     if lines := recent_lines(server, topic.pattern, topic.span_s):
         newest = lines[0]
-        special = (repair for pattern, repair in SPECIAL_REPAIRS.items() if re.search(pattern, newest.text))
         return LoggedError(
             f"Its log says {quotation(newest)}.",
-            next(special, topic.repair).step(server),
+            repair_for([newest.text], facts, topic.repair).step(address, directory),
             times=tuple(line.at for line in lines),
             client=first_group(CLIENT_ADDRESS, newest),
         )
-    if topic is FILES and (fault := host_facts(server).directory_fault):
-        directory = server.settings.get("dir") or "its directory"
-        return LoggedError(f'A new file in {directory} would get "{fault}".', topic.repair.step(server))
+    if topic.pattern == WRITE_FAILURE and facts.directory_fault:
+        repair = repair_for([facts.directory_fault], facts, topic.repair)
+        return LoggedError(fault_sentence(facts, directory), repair.step(address, directory))
     return None
 
 

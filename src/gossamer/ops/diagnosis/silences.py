@@ -11,19 +11,39 @@ from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.targets import parse_address
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.evidence import Overload
-from gossamer.ops.diagnosis.logged_runs import last_run
+from gossamer.ops.diagnosis.logged_runs import Run, last_run
+from gossamer.ops.diagnosis.recovery.absent_servers import Blocked
 from gossamer.ops.diagnosis.rules.costly_counts import COSTS
 from gossamer.ops.diagnosis.rules.latency import advice, costliest, culprit
-from gossamer.ops.diagnosis.server_view import RECENT_S, Server, command_text, duration, of_application
-from gossamer.ops.diagnosis.steps import PREVENT, REPAIR, SAVE, VERIFY, Step
+from gossamer.ops.diagnosis.server_log import (
+    BLOCKING,
+    FILES,
+    WRITE_FAILURE,
+    Repair,
+    fault_sentence,
+    matching,
+    quotations,
+    repair_for,
+)
+from gossamer.ops.diagnosis.server_view import (
+    RECENT_S,
+    Server,
+    command_text,
+    duration,
+    of_application,
+    paragraph,
+)
+from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, REPAIR, SAVE, VERIFY, Step
 from gossamer.ops.diagnosis.waits import STALL_US, Waits
 from gossamer.ops.diagnosis.window import Window, part_of
+from gossamer.ops.sampling.local_host import HostFacts, LogLine
 from gossamer.ops.sampling.samples import SLOW, UNKNOWN, NodeSample, Sample
 from gossamer.ops.sampling.slow_log import SlowCommand, slow_commands
 
 COSTLY_S: Final = 2.0  # a command that has taken less in total does not explain the delay
 REQUIRES_TLS: Final = Condition("requires-tls", "If the server requires TLS")
 LACKS_TLS: Final = Condition("lacks-tls", "If this port does not use TLS")
+FIX_START: Final = Repair("fix-start", "Remove the cause of the error that {server} has logged")
 
 
 @dataclass(frozen=True)
@@ -33,6 +53,7 @@ class Explanation:
     why: str
     steps: Sequence[Step] = ()
     who: str = ""
+    facts: tuple[object, ...] = ()
 
 
 def absence(node: NodeSample, window: Window, consequence: str) -> Explanation:
@@ -45,7 +66,7 @@ def absence(node: NodeSample, window: Window, consequence: str) -> Explanation:
         ]
         return Explanation(f"{node.problem}.", steps)  # it may serve other clients
     if node.cause is ErrorCause.REFUSED:
-        return closed_port(node, window, why)
+        return closed_port(node, window, consequence)
     if node.cause not in TIMEOUTS:
         return Explanation(why)
     if node.sign_of_life == UNKNOWN:
@@ -63,16 +84,16 @@ def has_never_answered(node: NodeSample, window: Window) -> bool:
     return not is_named and node.address not in window.last_answers
 
 
-def closed_port(node: NodeSample, window: Window, why: str) -> Explanation:
-    """The host refuses the connection. The server has ended, cannot start, or never listened at this address."""
+def closed_port(node: NodeSample, window: Window, consequence: str) -> Explanation:
+    """The host refuses the connection. The server has ended, is blocked, or never listened at this address."""
+    why, facts = paragraph(f"{node.problem}.", consequence), silent_facts(node, window)
     if listeners := window.evidence.other_listeners.get(node.address):
         return other_address(node, listeners)
-    if run := last_run(window.evidence.stopped_logs.get(node.address, ()), parse_address(node.address).port):
-        ago = f"{duration(max(1, window.latest.at - run.ended_at))} ago"
-        if errors := run.start_errors():
-            step = Step("Remove the cause of the failed start", Task("fix-start", node.address), phase=VERIFY)
-            return Explanation(f"{why} It failed to start {ago}: its log says {errors}.", [step])
-        return Explanation(f"{why} The last line of its log was written {ago}. {run.ending()}")
+    if facts.process_id:
+        sign = f"Its process {facts.process_id} still runs, but does not listen."
+        return blocked_process(node, facts, paragraph(sign, consequence))
+    if run := last_run(facts.whole_log, parse_address(node.address).port):
+        return ended_process(node, run, window, why)
     if has_never_answered(node, window):
         step = Step(
             f"Check that {node.address} matches the server's bind and port, and that no firewall rejects it",
@@ -85,6 +106,49 @@ def closed_port(node: NodeSample, window: Window, why: str) -> Explanation:
         )
         return Explanation(why, [step])
     return Explanation(f"{why} If it still runs, its bind or a firewall excludes this address.")
+
+
+def silent_facts(node: NodeSample, window: Window) -> HostFacts:
+    return window.evidence.silent_hosts.get(node.address, HostFacts())
+
+
+def last_errors(facts: HostFacts) -> list[LogLine]:
+    """Those of a process that still runs."""
+    return Run(str(facts.process_id), list(reversed(facts.log))).last_errors() if facts.log else []
+
+
+def age_text(at: float, window: Window) -> str:
+    return f"{duration(max(1, window.latest.at - at))} ago"
+
+
+def repair_step(node: NodeSample, errors: Sequence[str], facts: HostFacts, usual: Repair) -> Step:
+    """It precedes the start or the replacement of the server, which would meet the same error."""
+    return repair_for(errors, facts, usual).step(node.address, phase=VERIFY)
+
+
+def ended_process(node: NodeSample, run: Run, window: Window, why: str) -> Explanation:
+    ago = age_text(run.ended_at, window)
+    if run.has_failed_to_start():
+        errors = run.last_errors()
+        why = f"It failed to start {ago}: its log says {quotations(errors)}. {why}"
+    else:
+        errors = run.exit_errors()
+        why = f"{run.ending()} Its last line was written {ago}. {why}"
+    steps = [repair_step(node, [line.text for line in errors], HostFacts(), FIX_START)] if errors else []
+    return Explanation(why, steps)
+
+
+def blocked_process(node: NodeSample, facts: HostFacts, why: str) -> Explanation:
+    """The process runs, but serves nobody. It holds its files and its data, so no step may start or replace it."""
+    errors, step = last_errors(facts), check_process_step(node, VERIFY)
+    evidence = f"Its log ends with {quotations(errors)}." if errors else ""
+    if failures := matching(WRITE_FAILURE, errors):
+        step = repair_step(node, [line.text for line in failures], facts, FILES.repair)
+    elif facts.directory_fault:  # its log may be on the same disk
+        evidence = paragraph(fault_sentence(facts), evidence)
+        step = repair_step(node, [facts.directory_fault], facts, FILES.repair)
+    again = Step("Run the doctor again", RunDoctor(), phase=REJOIN)
+    return Explanation(paragraph(evidence, why), [step, again], facts=(Blocked(),))
 
 
 def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
@@ -104,9 +168,15 @@ def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
 
 def delay(node: NodeSample, window: Window) -> Explanation:
     """Explain a server that accepts connections, but has not answered."""
+    why = f"It accepts connections, so its process exists, but it has not answered for {node.silent_s:.0f} s."
+    facts = silent_facts(node, window)
+    errors = last_errors(facts)
+    if matching(BLOCKING, errors[-1:]):
+        return blocked_process(node, facts, why)
     if overload := window.evidence.overloads.get(node.address):
         return overload_explanation(node, overload)
-    why = f"It accepts connections, so its process exists, but it has not answered for {node.silent_s:.0f} s."
+    if errors:
+        why = f"Its log ends with {quotations(errors)}, {age_text(errors[-1].at, window)}. {why}"
     who, steps = "", [check_process_step(node)]
     if answer := window.last_answers.get(node.address):
         server = server_of(answer)

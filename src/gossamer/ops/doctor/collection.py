@@ -38,17 +38,15 @@ from gossamer.ops.sampling.followed import FollowedSystem
 from gossamer.ops.sampling.local_host import (
     ESTABLISHED,
     HostFacts,
-    LogLine,
     Socket,
-    configured_log,
     connection_holders,
     facts_of,
     other_listeners,
     process_of,
     reached_file_limit,
+    silent_facts,
     sockets_at,
     sockets_of,
-    stopped_log,
 )
 from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.sampling.monitor_link import MonitorLink
@@ -400,9 +398,8 @@ def read_host(monitor: Monitor, collection: Collection) -> None:
             if limit := reached_file_limit(node, sockets):
                 evidence.file_limits[node.address] = limit
     evidence.hosts = in_time(monitor, evidence, "the log", steps) if steps else {}
-    read_closed_ports(
-        monitor, collection, [node for node in nodes if node.cause is ErrorCause.REFUSED], sockets
-    )
+    silent = [node for node in nodes if node.cause is ErrorCause.REFUSED or node.state == SLOW]
+    read_silent_servers(monitor, collection, silent, sockets)
 
 
 def is_full(node: NodeSample, sockets: list[Socket]) -> bool:
@@ -421,19 +418,23 @@ def is_full(node: NodeSample, sockets: list[Socket]) -> bool:
         return isinstance(error, ConnectionResetError)
 
 
-def read_closed_ports(
+def read_silent_servers(
     monitor: Monitor, collection: Collection, nodes: list[NodeSample], sockets: list[Socket]
 ) -> None:
-    """Find out whether the servers that refuse connections listen at another address, or else read their logs."""
+    """Find out whether these servers listen at another address. If not, look for their processes and logs."""
     evidence, known = collection.evidence, set(map(str, monitor.links))
-    steps: dict[str, Callable[[], list[LogLine]]] = {}
+    steps: dict[str, Callable[[], HostFacts]] = {}
     for node in nodes:
-        if listeners := other_listeners(node, sockets, known - aliases_of(node, collection.samples[-1])):
+        others = known - aliases_of(node, collection.samples[-1])
+        if node.cause is ErrorCause.REFUSED and (listeners := other_listeners(node, sockets, others)):
             evidence.other_listeners[node.address] = listeners
+        else:
+            steps[node.address] = partial(silent_facts, node, sockets)
+    evidence.silent_hosts = in_time(monitor, evidence, "the log", steps) if steps else {}
+    running = {address for address, facts in evidence.silent_hosts.items() if facts.process_id}
+    for node in nodes:
+        if node.address in running or node.address in evidence.other_listeners:
             node.sign_of_life = node.sign_of_life or UNKNOWN
-        elif path := configured_log(node):
-            steps[node.address] = partial(stopped_log, path)
-    evidence.stopped_logs = in_time(monitor, evidence, "the log", steps) if steps else {}
 
 
 def aliases_of(silent: NodeSample, sample: Sample) -> set[str]:

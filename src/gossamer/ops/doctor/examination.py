@@ -11,6 +11,7 @@ from typing import Final
 
 from gossamer.ops.admin.group_files import report_undeclared
 from gossamer.ops.common.advice import CommandPrinter
+from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries
 from gossamer.ops.common.session import Session, stop_on
 from gossamer.ops.common.targets import Target
@@ -80,6 +81,8 @@ def run_doctor(
     failure = failure_of(collection)
     is_brief = quiet or failure is not None
     lines = report_lines(examination.without_notices() if quiet else examination, plans, printer, is_brief)
+    if not is_brief:
+        lines += sentinel_lines(targets, examination.sample)
     for line in lines:
         session.print_line(line)
     if not is_brief:
@@ -108,6 +111,17 @@ def report_lines(
     if not is_brief:
         lines += [*quorum_lines(examination.sample), *summaries(examination.sample)]
     return lines
+
+
+def sentinel_lines(targets: Sequence[Target], sample: Sample) -> Iterator[str]:
+    """The user may have given the address from an application's settings, and take it for that of a server."""
+    plain = {str(target) for target in targets if not target.sentinel_name}
+    for system in sample.systems:
+        if system.primary_name and system.name in plain:
+            yield (
+                f"{system.name} answers as a Sentinel. It has no keys, so clients need their Sentinel mode, "
+                f"with the name {printable(system.primary_name)}."
+            )
 
 
 def quorum_lines(sample: Sample) -> Iterator[str]:

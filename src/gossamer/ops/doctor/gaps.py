@@ -10,16 +10,19 @@ from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.reports import NO_SETTINGS, Report
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.error_causes import BULK_DEFAULT, BULK_LIMIT
 from gossamer.ops.diagnosis.evidence import Evidence
-from gossamer.ops.diagnosis.finding import NOTICE
+from gossamer.ops.diagnosis.finding import Place
+from gossamer.ops.diagnosis.ignored_snapshots import may_have_ignored_snapshot
 from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.past_losses import FLUSHED
 from gossamer.ops.diagnosis.rules.clients import POOL_TIMEOUT_S
 from gossamer.ops.diagnosis.rules.consumer_groups import has_group_symptom
-from gossamer.ops.diagnosis.rules.errors import EXPECTED, NORMAL_ERRORS, SHARED
+from gossamer.ops.diagnosis.rules.errors import past_errors
 from gossamer.ops.diagnosis.rules.logged_causes import tls_demands
 from gossamer.ops.diagnosis.rules.queues import has_queue_symptom
+from gossamer.ops.diagnosis.rules.sentinel_clients import SENTINEL_CLIENTS, recent_errors
 from gossamer.ops.diagnosis.rules.server_risks import CHECKED_FIELDS
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.waits import STALL_US
@@ -28,7 +31,7 @@ from gossamer.ops.sampling.all_probes import PROBES
 from gossamer.ops.sampling.client_list import CLIENT_LIST, FEW_CLIENTS, FLUSHES
 from gossamer.ops.sampling.key_survey import survey_of
 from gossamer.ops.sampling.latency_events import LATENCY_EVENTS
-from gossamer.ops.sampling.samples import SENTINEL, NodeSample
+from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 from gossamer.ops.sampling.slow_log import SLOW_LOG
 
@@ -78,11 +81,14 @@ def gaps_of(node: NodeSample, window: Window) -> Iterator[Unchecked]:
     for probe in PROBES:
         if refusal := probe.refusal(node):
             yield probe.subject, refusal
-    if node.role != SENTINEL:
+    if node.role == SENTINEL:
+        yield from sentinel_errors(Server(window, node))
+    else:
         yield from missing_fields(node)
         yield from uncounted_limits(node)
         yield from undated_counters(node, window)
         yield from unfinished_searches(Server(window, node))
+        yield from unread_snapshot(node, window.evidence)
         yield from unanswered_requests(node, window.evidence)
         yield from disabled_logs(window.evidence.settings.get(node.address, NO_SETTINGS))
 
@@ -120,11 +126,24 @@ def undated_counters(node: NodeSample, window: Window) -> Iterator[Unchecked]:
     if successes(node, FLUSHES) and all(finding.kind != FLUSHED for finding in window.findings):
         why = "the server has counted some, but nothing shows a recent loss of keys"
         yield "flushes before this run", why
-    counted = {name.removeprefix("errorstat_") for name in node.fields if name.startswith("errorstat_")}
-    codes = sorted(counted - EXPECTED - {*SHARED, *NORMAL_ERRORS, "NOSCRIPT"})
-    if codes and all(finding.severity == NOTICE for finding in window.findings):
+    reported = {
+        code for each in window.findings if each.place.system == node.system for code in each.explains
+    }
+    for finding in window.findings:
+        if finding.kind == kinds.ERRORS and finding.place.server == node.address:
+            reported.update(finding.variant.split())  # its codes
+    if codes := [code for code in past_errors(node) if code not in reported]:
         why = f"the server has counted {', '.join(codes[:CODES_SHOWN])}, but not when"
         yield "errors before this run", why
+
+
+def sentinel_errors(server: Server) -> Iterator[Unchecked]:
+    """Clients that connect for each request leave only these errors, which libraries also cause."""
+    if recent_errors(server) and not server.window.has_finding(SENTINEL_CLIENTS, Place.of(server.node)):
+        yield (
+            "which clients get errors now",
+            "it is a Sentinel, which refuses commands for keys, and does not count errors by command",
+        )
 
 
 def unfinished_searches(server: Server) -> Iterator[Unchecked]:
@@ -135,6 +154,14 @@ def unfinished_searches(server: Server) -> Iterator[Unchecked]:
         yield "some lists, which may be stalled queues", why
     if "stream" in unfinished and has_group_symptom(server):
         yield "the consumer groups of some streams", why
+
+
+def unread_snapshot(node: NodeSample, evidence: Evidence) -> Iterator[Unchecked]:
+    if node.role == PRIMARY and node.address not in evidence.hosts and may_have_ignored_snapshot(node):
+        yield (
+            "whether its start has ignored a snapshot, which the next save would overwrite",
+            "its AOF began empty; if keys are missing, copy its RDB file at once, and run the doctor on its host",
+        )
 
 
 def unanswered_requests(node: NodeSample, evidence: Evidence) -> Iterator[Unchecked]:

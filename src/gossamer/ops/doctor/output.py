@@ -18,9 +18,9 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import Command
 from gossamer.ops.common.console import display_width
 from gossamer.ops.diagnosis.causes import Cause, alike
-from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, SEVERITIES, Finding
-from gossamer.ops.diagnosis.groups import culprits, grouped, places
-from gossamer.ops.diagnosis.plan import Plan, PlannedStep, numbered_steps
+from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, SAVE_FIRST, SEVERITIES, Finding, Place
+from gossamer.ops.diagnosis.groups import culprits, grouped, places, without_repeats
+from gossamer.ops.diagnosis.plan import Plan, PlannedStep, notice_steps, shown_steps
 from gossamer.ops.diagnosis.server_view import duration
 from gossamer.ops.doctor.gaps import Gap
 from gossamer.ops.doctor.server_table import server_lines
@@ -39,9 +39,11 @@ def incident_lines(plans: Sequence[Plan], notices: Sequence[Finding], printer: C
     for plan in troubled:
         lines += cause_lines(plan.causes)
     for group in grouped(notices):
-        causes = [Cause(notice) for notice in group]
-        lines += cause_lines(causes)
-        lines += step_lines(numbered_steps(causes[:ALIKE_SHOWN], printer), "    ")
+        lines += cause_lines([Cause(notice) for notice in group])
+        shown = first_of(without_repeats(group))
+        if any(notice.precautions and notice.steps for notice in shown):
+            lines.append(f"    {SAVE_FIRST}")
+        lines += step_lines(notice_steps(shown, printer), "    ")
     for plan in troubled:
         lines += [*server_lines(plan), *plan_lines(plan)]
     return lines
@@ -49,14 +51,19 @@ def incident_lines(plans: Sequence[Plan], notices: Sequence[Finding], printer: C
 
 def cause_lines(causes: Sequence[Cause]) -> Iterator[str]:
     for group, consequences in alike(causes):
+        group = without_repeats(group)
         shown = first_of(group)
         for finding in shown:
-            effects = [each for each in consequences if each.place == finding.place]
+            effects = [each for each in consequences if is_within(each.place, finding.place)]
             yield from finding_lines(finding, worst_severity([finding, *effects]))
         yield from rest_lines(group[len(shown) :])
         for same in grouped(consequences):
             line = f"    Also: {same[0].text} [{same[0].kind}]: {places(same)}"
             yield f"{line} ({culprits(same)})" if culprits(same) else line
+
+
+def is_within(place: Place, whole: Place) -> bool:
+    return place == whole or place.server in whole.servers
 
 
 def worst_severity(findings: Sequence[Finding]) -> str:
@@ -89,11 +96,11 @@ def since_text(finding: Finding) -> str:
 
 
 def plan_lines(plan: Plan) -> Iterator[str]:
-    if plan.steps:
+    if steps := shown_steps(plan.steps):
         yield f"Plan for {plan.system}:"
-        if plan.steps[-1].number > 1:
+        if steps[-1].number > 1:
             yield "  If a step fails, do not go on: run the doctor again."
-        yield from step_lines(plan.steps, "  ")
+        yield from step_lines(steps, "  ")
 
 
 def step_lines(steps: Sequence[PlannedStep], indent: str) -> Iterator[str]:
@@ -102,7 +109,8 @@ def step_lines(steps: Sequence[PlannedStep], indent: str) -> Iterator[str]:
     for planned in steps:
         counts[sort_of(planned)] += 1
         if counts[sort_of(planned)] > ALIKE_STEPS_SHOWN:
-            yield f"{indent}--json has the steps {planned.number} to {steps[-1].number}."
+            first, last = (each.number + each.skipped for each in (planned, steps[-1]))
+            yield f"{indent}--json has the steps {first} to {last}."
             return
         yield indent + planned.heading
         if planned.command:
@@ -152,8 +160,9 @@ def reminder_lines(printed: Sequence[str], plans: Sequence[Plan]) -> list[str]:
     cause = plan.causes[0].finding
     title = [f"Start here: {cause.text}, on {places([cause])}."]
     evidence = [f"    {cause.explanation()}", *([f"    Who: {cause.who}"] if cause.who else [])]
-    step = list(step_lines(plan.steps[:1], "  "))
-    if len(plan.steps) > 1:
+    steps = shown_steps(plan.steps)
+    step = list(step_lines(steps[:1], "  "))
+    if len(steps) > 1:
         step.append(f"  The plan for {plan.system} above has the rest.")
     while evidence and screen_rows([*title, *evidence, *step]) > SCREEN_ROWS:
         evidence.pop()

@@ -14,6 +14,7 @@ from gossamer.ops.sampling.replication_settings import SETTINGS
 from gossamer.ops.sampling.setting_changes import ALL_SETTINGS
 from gossamer.ops.sampling.slow_log import LARGE_REPLIES, SLOW_LOG
 from gossamer.ops.sampling.standby_view import STANDBY
+from gossamer.ops.sampling.write_refusal import WRITE_REFUSAL
 
 PROBES: Final[tuple[Probe, ...]] = (
     SLOW_LOG,
@@ -24,6 +25,7 @@ PROBES: Final[tuple[Probe, ...]] = (
     ALL_SETTINGS,
     ABSENT_COMMANDS,
     EVENT_CHANNELS,
+    WRITE_REFUSAL,
     KEY_SURVEY,
     SETTINGS,
     sentinel_views.VIEW,

@@ -33,6 +33,8 @@ NAME_MAX: Final = 64
 UNKNOWN_COMMAND: Final = "NULL"
 STANDBY_CLIENT: Final = "gossamer-standby:"
 FLUSHES: Final = ("flushall", "flushdb")
+BLOCKING_POPS: Final = ("blpop", "brpop", "blmove", "blmpop", "brpoplpush")
+LIST_POPS: Final = (*BLOCKING_POPS, "lpop", "rpop", "lmove", "lmpop", "rpoplpush")
 SYMPTOMS: Final = (
     "rejected_connections",
     "evicted_clients",
@@ -90,6 +92,9 @@ class Clients(NamedTuple):
     flushers: Sequence[Client] = ()  # whose last command deletes all keys, the latest first
     standby_tools: Sequence[Client] = ()  # of `gossamer standby`
     newest: Sequence[Client] = ()  # the one with the highest ID, which may be the one that asked
+    workers: Sequence[
+        Client
+    ] = ()  # that have taken an item from a list and do not wait now, the latest first
 
 
 def has_symptom(question: Question) -> bool:
@@ -135,8 +140,11 @@ def is_near_client_limits(question: Question) -> bool:
 
 def requests(question: Question) -> list[Request]:
     count = question.info.number("connected_clients")
-    if question.is_sentinel or count is None or count > MOST_CLIENTS:
+    if count is None or count > MOST_CLIENTS:
         return []
+    if question.is_sentinel:  # its clients only explain its errors
+        is_wanted = question.growth("total_error_replies") or (question.is_thorough and count <= FEW_CLIENTS)
+        return [("CLIENT", "LIST")] if is_wanted and question.info.number("total_error_replies") else []
     return [("CLIENT", "LIST")] if count <= FEW_CLIENTS or has_symptom(question) else []
 
 
@@ -145,7 +153,8 @@ def pause_s(question: Question) -> float:
     if question.is_thorough and count <= FEW_CLIENTS:
         return 0
     last = clients_of(NodeSample("", fields={FIELD: text} if (text := question.info.get(FIELD)) else {}))
-    is_urgent = last.buffered or last.monitors or has_symptom(question)  # an alert must end with its cause
+    # An alert must end with its cause.
+    is_urgent = last.buffered or last.monitors or question.is_sentinel or has_symptom(question)
     return max(count / CLIENTS_PER_S, SYMPTOM_PAUSE_S if is_urgent else QUIET_PAUSE_S)
 
 
@@ -263,6 +272,11 @@ def digest(replies: Sequence[Reply]) -> Clients:
         flushers=[client for _, client in listed if client.command in FLUSHES][:KEPT],
         standby_tools=standby_tools[:1],
         newest=newest_clients(lines),
+        workers=[
+            each
+            for fields, each in listed
+            if each.command in LIST_POPS and "b" not in fields.get("flags", "")
+        ][:1],
     )
 
 

@@ -35,6 +35,13 @@ KEPT: Final = 3  # of each sort
 NAME_MAX: Final = 200
 LENGTHS: Final = {"list": "LLEN", "stream": "XLEN", "zset": "ZCARD", "set": "SCARD", "hash": "HLEN"}
 ANY_TYPE: Final = ""
+WRITERS: Final = {  # the commands that show that an application uses a type
+    "list": "lpush rpush lmove blmove rpoplpush brpoplpush",
+    "stream": "xadd xreadgroup",
+    "zset": "zadd zincrby geoadd",
+    "set": "sadd",
+    "hash": "hset hmset hsetnx hincrby",
+}
 # It takes several round trips on a connection of its own, so the monitor's rounds do not send it.
 KEY_SURVEY: Final = Probe("key_survey", "which keys cause a problem", lambda _: [], lambda _: None)
 
@@ -79,16 +86,18 @@ class Survey(NamedTuple):
     prefixes: Sequence[Prefix] = ()
     groups: Sequence[Group] = ()
     unfinished: Sequence[str] = ()  # the types of which it may have missed keys
+    unexplained_bytes: int = 0  # of the data, if the search for large keys has ended early
 
 
 def survey_of(node: NodeSample) -> Survey:
     """The survey in a server's sample; an empty one if there is none."""
-    keys, prefixes, groups, unfinished = KEY_SURVEY.result(node) or Survey()
+    keys, prefixes, groups, unfinished, *rest = KEY_SURVEY.result(node) or Survey()
     return Survey(
         [Key(*each) for each in keys],
         [Prefix(*each) for each in prefixes],
         [Group(*each) for each in groups],
         [each for each in unfinished if isinstance(each, str)],  # recordings of 0.7.0 have keys in this place
+        *rest,
     )
 
 
@@ -98,7 +107,7 @@ def survey_fields(
     """Survey a server, and return the result or the failure as a field of a sample."""
     try:
         with connect() as connection:
-            survey = Surveyor(connection, seeks_queue).run(
+            survey = Surveyor(connection, seeks_queue, searched_types(node)).run(
                 node.info.database_counts() or {}, node.number("used_memory_dataset") or 0
             )
     except Refused as refused:
@@ -108,9 +117,25 @@ def survey_fields(
     return {RESULT + KEY_SURVEY.name: json.dumps(survey, separators=(",", ":"))}
 
 
+def searched_types(node: NodeSample) -> list[str]:
+    """The types to search for. Before Redis 8, such a SCAN counts every key that it passes in `keyspace_hits`.
+
+    There, a type that no client writes is left to the search for large keys, which counts nothing.
+    """
+    is_redis = "valkey_version" not in node.fields and "gossamer_version" not in node.fields
+    if not (is_redis and node.fields.get("redis_version", "").startswith(("6.", "7."))):
+        return list(LENGTHS)
+    return [
+        each for each in LENGTHS if any(f"cmdstat_{name}" in node.fields for name in WRITERS[each].split())
+    ]
+
+
 class Surveyor:
-    def __init__(self, connection: Connection, seeks_queue: bool = False) -> None:
-        self.connection = connection
+    def __init__(
+        self, connection: Connection, seeks_queue: bool = False, types: Collection[str] = tuple(LENGTHS)
+    ) -> None:
+        self.connection, self.types = connection, types
+        self.has_measured_all = True
         self.deadline = runtime.monotonic() + SEARCH_S
         self.queue_deadline = self.deadline + QUEUE_SEARCH_S if seeks_queue else None
         self.database = 0
@@ -136,12 +161,23 @@ class Surveyor:
             missing_bytes -= sum(key.size for key in found)
             keys += map(self.with_length, largest_keys(found))
             groups += [group for stream in largest_keys(found, "stream") for group in self.groups_of(stream)]
+        unexplained_bytes = 0.0
         if missing_bytes >= LARGE_BYTES:
             sampled = [each for each in databases if counts[each] > SAMPLED]
-            keys += self.missed_keys(sampled, keys, missing_bytes)
+            missed = self.missed_keys(sampled, keys, missing_bytes)
+            keys += missed[:KEPT]
+            if not self.has_measured_all:
+                unexplained_bytes = missing_bytes + data_bytes * (1 - EXPLAINED_SHARE)
+                unexplained_bytes -= sum(key.size for key in missed)
         keys.sort(key=lambda key: -key.size)
         prefixes.sort(key=lambda prefix: -prefix.size)
-        return Survey(keys, prefixes[:KEPT], groups, sorted(self.unfinished - {ANY_TYPE}))
+        return Survey(
+            keys,
+            prefixes[:KEPT],
+            groups,
+            sorted(self.unfinished - {ANY_TYPE}),
+            max(0, round(unexplained_bytes)),
+        )
 
     def select(self, database: int) -> None:
         if database != self.database:
@@ -160,8 +196,9 @@ class Surveyor:
                     seen.add(key[:2])
                     found.append(self.with_length(key))
             if sum(key.size for key in found) >= missing_bytes or runtime.monotonic() > deadline:
+                self.has_measured_all = False
                 break
-        return sorted(found, key=lambda key: -key.size)[:KEPT]
+        return sorted(found, key=lambda key: -key.size)
 
     def batches(self, databases: Sequence[int]) -> Iterator[list[bytes]]:
         for database in databases:
@@ -172,12 +209,14 @@ class Surveyor:
                 yield from (names[at : at + BATCH_KEYS] for at in range(0, len(names), BATCH_KEYS))
                 if cursor == b"0":
                     break
+            else:
+                self.has_measured_all = False
 
     def collection_names(self) -> set[bytes]:
         """Search the selected database for keys of the types that have a length."""
         if self.queue_deadline is None:
-            return set(self.search(LENGTHS, SEARCHED))
-        others = self.search([name for name in LENGTHS if name != "list"], SEARCHED)
+            return set(self.search(self.types, SEARCHED))
+        others = self.search([name for name in self.types if name != "list"], SEARCHED)
         return {*others, *self.search_lists(self.queue_deadline)}
 
     def search(self, types: Collection[str], wanted: int) -> list[bytes]:

@@ -1,7 +1,7 @@
 """What Linux's /proc tells about a server that runs on this host. Must not know what its log's lines mean.
 
-Invariant: a log is read only if the process that holds the listening socket at the server's address writes it, or if a
-configuration file in /etc names it for that port.
+Invariant: a log is used only if the server's process writes it, or if a configuration file in /etc names it for that
+port. That process holds the listening socket at the server's address, or has closed it and has the port in its title.
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ from collections import Counter
 from collections.abc import Container, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.targets import Address, parse_address
+from gossamer.ops.sampling.data_files import DataFiles, data_files
 from gossamer.ops.sampling.samples import NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 from gossamer.system.kind import IS_WINDOWS
@@ -38,6 +40,10 @@ LOG_LINE: Final = re.compile(
 CONFIG_DIRECTORIES: Final = (Path("/etc/gossamer"), Path("/etc/redis"), Path("/etc/valkey"))
 DIRECTIVE: Final = re.compile(r"""^[ \t]*(port|tls-port|logfile)[ \t]+["']?([^"'\s]*)""", re.MULTILINE)
 DEFAULT_PORT: Final = "6379"
+# The default of proc-title-template. A child that saves the data has another name.
+TITLE: Final = re.compile(r"\S*(?:gossamer|redis|valkey)(?:-server|-sentinel)? (\S+):(\d+)(?:[ \0]|$)")
+SERVER_PROGRAM: Final = re.compile(r"gossamer|(redis|valkey)-(server|sentinel)")
+LOGS_TRIED: Final = 8  # in the directory of a server that cannot be asked for its `logfile`
 
 
 class Socket(NamedTuple):
@@ -62,6 +68,9 @@ class HostFacts(NamedTuple):
     directory_fault: str = ""  # the error that a new file in its directory would get
     whole_log: Sequence[LogLine] = ()  # also of earlier processes, and of other servers that share the file
     running_processes: frozenset[str] = frozenset()  # those of `whole_log` that exist
+    process_id: int = 0  # 0 if no process is known
+    file_size_limit: int = 0  # in bytes; 0 if it has none
+    data_files: DataFiles | None = None
 
 
 class FileLimit(NamedTuple):
@@ -182,7 +191,72 @@ def connection_holders(node: NodeSample, sockets: list[Socket], without_own: boo
 def facts_of(node: NodeSample, process: Path) -> HostFacts:
     lines = read_log(log_path(node, process))
     running = frozenset(filter(is_running, {line.process_id for line in lines}))
-    return HostFacts(own_lines(lines, process.name), directory_fault(process), lines, running)
+    files = data_files(process / "cwd", all_settings(node))
+    return process_facts(process, lines)._replace(running_processes=running, data_files=files)
+
+
+def process_facts(process: Path, lines: Sequence[LogLine]) -> HostFacts:
+    return HostFacts(
+        own_lines(lines, process.name),
+        directory_fault(process),
+        lines,
+        process_id=int(process.name),
+        file_size_limit=file_size_limit(process),
+    )
+
+
+def silent_facts(node: NodeSample, sockets: list[Socket]) -> HostFacts:
+    """The log of a server on this host that does not answer, and its process if that still runs."""
+    path = configured_log(node)
+    configured = read_log(path) if path else []
+    process = listening_process(node, sockets) or closed_process(node, sockets, configured)
+    if process is None:
+        return HostFacts(whole_log=configured)
+    paths = [process / "fd" / "1"]
+    with suppress(OSError):  # it has ended, or belongs to another user
+        paths += sorted((process / "cwd").glob("*log"))[:LOGS_TRIED]
+    logs = chain([configured], map(read_log, paths))
+    return process_facts(process, next((each for each in logs if own_lines(each, process.name)), []))
+
+
+def closed_process(node: NodeSample, sockets: list[Socket], log: Sequence[LogLine]) -> Path | None:
+    """Find a server that runs, but has closed its port, as a group's primary does while its disk is full."""
+    address = parse_address(node.address)
+    if not is_local(address.host):
+        return None
+    hosts = {
+        "*",
+        "0.0.0.0",
+        "::*",
+        address.host,
+        *(("127.0.0.1", "::1") if address.host == "localhost" else ()),
+    }
+    listeners = {each.name for each in sockets if each.state == LISTENING and each.local[1] == address.port}
+    last_writer = next((line.process_id for line in log if not line.is_of_child), "")
+    for process in PROC.glob("[0-9]*"):
+        with suppress(OSError):  # it has ended
+            command = (process / "cmdline").read_text(errors="replace")
+            if title := TITLE.match(command):
+                is_server = title[2] == str(address.port) and (
+                    title[1] in hosts or process.name == last_writer
+                )
+            else:  # the ID may since have been given to another program
+                is_server = process.name == last_writer and bool(SERVER_PROGRAM.search(command))
+            if is_server and shares_network(process) and not listeners & open_files(process):
+                return process
+    return None
+
+
+def shares_network(process: Path) -> bool:
+    """Whether it is in our network namespace. Unlike `ns/net`, any user may look at these files. Raises OSError."""
+    return (process / "net" / "tcp").stat().st_ino == (PROC / "self" / "net" / "tcp").stat().st_ino
+
+
+def file_size_limit(process: Path) -> int:
+    with suppress(OSError):  # it has ended
+        if found := re.search(r"Max file size +(\d+)", (process / "limits").read_text()):
+            return int(found[1])
+    return 0
 
 
 def is_running(process_id: str) -> bool:
@@ -217,7 +291,7 @@ def log_path(node: NodeSample, process: Path) -> Path:
 
 
 def configured_log(node: NodeSample) -> Path | None:
-    """The log of a server on this host that does not run, if a configuration file at a usual place names it."""
+    """The log of a server on this host that cannot be asked, if a configuration file at a usual place names it."""
     address = parse_address(node.address)
     for directory in CONFIG_DIRECTORIES if is_local(address.host) else ():
         for file in sorted(directory.glob("*.conf")):
@@ -245,12 +319,6 @@ def read_log(path: Path) -> list[LogLine]:
     with suppress(ValueError):  # a date is invalid, so this is no server's log
         return lines_in(*read_tail(path))
     return []
-
-
-def stopped_log(path: Path) -> list[LogLine]:
-    """The last lines of a server that has ended; none if the process that has written last still runs."""
-    lines = read_log(path)
-    return [] if lines and is_running(lines[0].process_id) else lines
 
 
 def lines_in(tail: str, changed_at: float) -> list[LogLine]:

@@ -71,6 +71,7 @@ class Probe:
     requests: Callable[[Question], list[Request]]  # none, if the probe does not apply to that server
     digest: Callable[[Sequence[Reply]], object]
     every_s: float | Callable[[Question], float] = 0.0
+    expected_error: bytes = b""  # the code of an error that is a result, and no refusal
 
     def pause_s(self, question: Question) -> float:
         return self.every_s(question) if callable(self.every_s) else self.every_s
@@ -78,7 +79,9 @@ class Probe:
     def fields(self, replies: Sequence[Reply]) -> dict[str, str]:
         """The result or the refusal, as a field of a sample."""
         for reply in replies:
-            if isinstance(reply, ErrorReply):
+            if isinstance(reply, ErrorReply) and not (
+                self.expected_error and reply.code() == self.expected_error
+            ):
                 return {REFUSAL + self.name: text_of(reply.message)}
         try:
             return {RESULT + self.name: json.dumps(self.digest(replies), separators=(",", ":"))}

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 import textwrap
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
+from gossamer.ops.common.advice import CommandPrinter
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.diagnosis.causes import Cause, alike
-from gossamer.ops.diagnosis.finding import NOTICE, Finding
-from gossamer.ops.diagnosis.groups import culprits, grouped, places, since_text
-from gossamer.ops.diagnosis.plan import Plan, PlannedStep, numbered_steps
+from gossamer.ops.diagnosis.causes import alike
+from gossamer.ops.diagnosis.finding import NOTICE, SAVE_FIRST, Finding
+from gossamer.ops.diagnosis.groups import culprits, grouped, places, since_text, without_repeats
+from gossamer.ops.diagnosis.plan import Plan, PlannedStep, notice_steps, plans_of, shown_steps
+from gossamer.ops.doctor.examination import Examination
 from gossamer.ops.screens.readings import Reading
 
 ALERTS_SHOWN: Final = 4
@@ -46,7 +48,8 @@ def command_lines(command: str, width: int) -> list[Line]:
 def headline(group: Sequence[Finding], now: float, width: int) -> list[Line]:
     first = group[0]
     where = first.where if len(group) == 1 else f"in {number_of(len(group), 'place')}"
-    title, place = f"{first.severity}: {first.text}", f"  {where}, {since_text(group, now)}"
+    title = f"{first.severity}: {first.text}"
+    place = f"  {where}" if first.is_risk else f"  {where}, {since_text(group, now)}"
     if len(title + place) <= width:
         return [Line(title + place, first.severity)]
     return wrapped(title, width, 2, first.severity) + wrapped(place, width, 2)
@@ -78,20 +81,27 @@ def step_blocks(steps: Sequence[PlannedStep], width: int) -> list[list[Line]]:
 def plan_blocks(plans: Sequence[Plan], width: int) -> list[list[Line]]:
     blocks = []
     for plan in (plan for plan in plans if plan.steps):
-        first, *rest = step_blocks(plan.steps, width)
+        first, *rest = step_blocks(shown_steps(plan.steps), width)
         blocks += [wrapped(f"Plan for {plan.system}:", width, 2, "heading") + first, *rest]
     return blocks
 
 
 def everything(reading: Reading, width: int) -> list[Line]:
-    lines = [line for block in plan_blocks(reading.plans, width) for line in block]
-    for alert in reading.alerts:
-        lines += headline([alert], reading.sample.at, width) + details([alert], width)
-        if alert.severity == NOTICE:  # it is in no plan
+    return report(reading.plans, reading.alerts, reading.printer, reading.sample.at, width)
+
+
+def report(
+    plans: Sequence[Plan], findings: Sequence[Finding], printer: CommandPrinter, now: float, width: int
+) -> list[Line]:
+    """The plans, and each finding in full. Notices and risks are in no plan, so they have their own steps."""
+    lines = [line for block in plan_blocks(plans, width) for line in block]
+    for finding in without_repeats(findings):
+        lines += headline([finding], now, width) + details([finding], width)
+        if finding.severity == NOTICE or finding.is_risk:
+            if finding.precautions and finding.steps:
+                lines += wrapped(f"  {SAVE_FIRST}", width, 2)
             lines += [
-                line
-                for block in step_blocks(numbered_steps([Cause(alert)], reading.printer), width)
-                for line in block
+                line for block in step_blocks(notice_steps([finding], printer), width) for line in block
             ]
     return lines
 
@@ -128,12 +138,7 @@ def short_headline(group: Sequence[Finding], width: int) -> Line:
     )
 
 
-def doctor_lines(findings: Sequence[Mapping[str, str]], width: int) -> list[Line]:
-    """The findings of `node_actions.doctor_findings`, each in full."""
-    lines: list[Line] = []
-    for finding in findings:
-        lines += wrapped(f"{finding['severity']}: {finding['text']}", width, 2, finding["severity"])
-        for label in ("where", "why", "who", "fix"):
-            if finding[label]:
-                lines += wrapped(f"  {label:6}{finding[label]}", width, 8)
+def doctor_lines(examination: Examination, printer: CommandPrinter, width: int) -> list[Line]:
+    plans = plans_of(examination.sample, examination.incidents, printer)
+    lines = report(plans, [*examination.incidents, *examination.risks], printer, examination.sample.at, width)
     return lines or [Line("The doctor has found nothing.")]

@@ -27,7 +27,8 @@ from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.session import Session, SessionOptions, Stop
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, LocationError, Target
 from gossamer.ops.diagnosis.acl_users import ListedRights
-from gossamer.ops.doctor.examination import examine, gather
+from gossamer.ops.diagnosis.groups import without_repeats
+from gossamer.ops.doctor.examination import Examination, examine, gather
 from gossamer.ops.sampling.client_list import client_fields
 from gossamer.ops.sampling.followed import FollowedSystem
 from gossamer.ops.sampling.monitor import Monitor
@@ -107,14 +108,19 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     return ("Dry run: " if is_dry_run() else "") + output.getvalue().strip()
 
 
-def doctor_findings(monitor: Monitor) -> Table:
-    """The findings of `gossamer doctor`."""
+def examine_systems(monitor: Monitor) -> tuple[Examination, CommandPrinter]:
+    """Run `gossamer doctor`. The printer is for the commands of its steps."""
     targets = [system.target for system in monitor.systems]
     try:
         collection = gather([with_known_servers(system) for system in monitor.systems], Connection)
     except (Unreachable, Refused, SeveralPrimaries) as error:
         raise ActionError(printable(str(error))) from None
-    printer = CommandPrinter(targets, ListedRights(collection.evidence.users).may_run)
+    return examine(collection), CommandPrinter(targets, ListedRights(collection.evidence.users).may_run)
+
+
+def doctor_findings(monitor: Monitor) -> Table:
+    """The findings of `gossamer doctor`, each with its remedy as a paragraph."""
+    examination, printer = examine_systems(monitor)
     return [
         {
             "finding": printable(f"{each.text}. {each.explanation()}"),
@@ -125,7 +131,7 @@ def doctor_findings(monitor: Monitor) -> Table:
             "who": printable(each.who),
             "fix": each.remedy(printer),
         }
-        for each in examine(collection).findings
+        for each in without_repeats(examination.findings)
     ]
 
 

@@ -30,7 +30,7 @@ from gossamer.ops.common.console import (
 from gossamer.ops.common.guard import check_change, is_dry_run
 from gossamer.ops.diagnosis.finding import NOTICE
 from gossamer.ops.diagnosis.groups import began, clock_text, culprits, grouped, listed, places
-from gossamer.ops.diagnosis.plan import PlannedStep
+from gossamer.ops.diagnosis.plan import PlannedStep, shown_steps
 from gossamer.ops.sampling.rows import Number, membership_text
 from gossamer.ops.sampling.standby_view import statuses, summaries
 from gossamer.ops.screens import hot_keys
@@ -272,7 +272,10 @@ class LinePrinter:
 
     def show_plans(self, reading: Reading) -> None:
         """Print the plans that are new or have changed."""
-        before, self.plans = self.plans, {plan.system: plan.steps for plan in reading.plans if plan.steps}
+        before, self.plans = (
+            self.plans,
+            {plan.system: shown_steps(plan.steps) for plan in reading.plans if plan.steps},
+        )
         for system, steps in self.plans.items():
             if steps != before.get(system):
                 self.print_line(f"Plan for {system}:")
@@ -282,7 +285,7 @@ class LinePrinter:
                         self.print_line(f"       {step.command}")
                 if steps[-1].number > STEPS_SHOWN:
                     self.print_line(
-                        f"  gossamer doctor --json has all {number_of(steps[-1].number, 'step')}."
+                        f"  gossamer doctor --json has all {number_of(steps[-1].number + steps[-1].skipped, 'step')}."
                     )
 
     def width_of(self, name: str) -> int:

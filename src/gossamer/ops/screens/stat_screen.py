@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import cycle
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, TypeVar
 
 from rich.text import Text
 from textual import work
@@ -25,12 +25,14 @@ from textual.screen import ModalScreen
 from textual.widgets import DataTable, Footer, Input, Label, OptionList, Static
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.advice import CommandPrinter
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import display_width
 from gossamer.ops.common.discovery import SeveralPrimaries
 from gossamer.ops.common.targets import TargetError, names_file, parse_target, read_names
 from gossamer.ops.diagnosis.groups import worst_by_server
+from gossamer.ops.doctor.examination import Examination
 from gossamer.ops.sampling.monitor import Monitor
 from gossamer.ops.sampling.recording import RecordingError
 from gossamer.ops.sampling.rows import Row
@@ -43,6 +45,7 @@ from gossamer.ops.screens.history import SPANS_S, TOTALS
 from gossamer.ops.screens.readings import KeyFindings, Reading
 from gossamer.ops.screens.stat_views import duration, share, short, size
 
+Answer = TypeVar("Answer")
 INTERRUPTED: Final = 130  # the exit status after Ctrl-C, as in line mode
 TALL_LINES: Final = 30  # on a shorter screen, a plan takes the place of the charts
 FRAME_LINES: Final = 4  # the head, the footer, and the titles and the scroll bar of the table
@@ -456,7 +459,7 @@ class StatScreen(App[None]):
         return self.shown[row][1] if 0 <= row < len(self.shown) else ""
 
     def action_slow_log(self) -> None:
-        self.ask_server("slow log", node_actions.slow_log)
+        self.ask_server("slow log", node_actions.slow_log, TableScreen)
 
     def action_interrupt(self) -> None:
         self.exit(return_code=INTERRUPTED)
@@ -518,32 +521,32 @@ class StatScreen(App[None]):
     def action_doctor(self) -> None:
         self.notify("Examining the servers...", timeout=2)
         self.ask_server(
-            "doctor", lambda monitor, _: node_actions.doctor_findings(monitor), self.doctor_screen
+            "doctor", lambda monitor, _: node_actions.examine_systems(monitor), self.doctor_screen
         )
 
-    def doctor_screen(self, _title: str, findings: node_actions.Table) -> TextScreen:
-        return TextScreen(text_of(alert_text.doctor_lines(findings, self.size.width - TextScreen.MARGIN)))
+    def doctor_screen(self, _title: str, found: tuple[Examination, CommandPrinter]) -> TextScreen:
+        return TextScreen(text_of(alert_text.doctor_lines(*found, self.size.width - TextScreen.MARGIN)))
 
     def action_clients(self) -> None:
-        self.ask_server("clients", node_actions.clients)
+        self.ask_server("clients", node_actions.clients, TableScreen)
 
     @work(thread=True)
     def ask_server(
         self,
         title: str,
-        tool: Callable[[Monitor, str], node_actions.Table],
-        screen_of: Callable[[str, node_actions.Table], ModalScreen[None]] = TableScreen,
+        tool: Callable[[Monitor, str], Answer],
+        screen_of: Callable[[str, Answer], ModalScreen[None]],
     ) -> None:
         address, monitor = self.chosen(), self.feed.monitor
         if monitor is None:
             self.call_from_thread(self.notify, "Not available in a replay.")
             return
         try:
-            table = tool(monitor, address)
+            answer = tool(monitor, address)
         except node_actions.ActionError as error:
             self.call_from_thread(self.show_error, error)
             return
-        self.call_from_thread(self.push_screen, screen_of(f"{address}: {title}", table))
+        self.call_from_thread(self.push_screen, screen_of(f"{address}: {title}", answer))
 
     def action_fail_over(self) -> None:
         address, monitor, reading = self.chosen(), self.feed.monitor, self.reading

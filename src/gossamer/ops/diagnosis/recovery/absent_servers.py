@@ -2,17 +2,66 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Start, Stop
 from gossamer.ops.diagnosis.best_copy import is_member, may_have_keys
 from gossamer.ops.diagnosis.config_commands import config_set_command
+from gossamer.ops.diagnosis.groups import listed
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
-from gossamer.ops.diagnosis.recovery.role_steps import copy_files_step, sentinel_reset_steps, start_step
+from gossamer.ops.diagnosis.recovery.role_steps import (
+    copy_files_step,
+    failed_start_steps,
+    sentinel_reset_steps,
+    start_step,
+)
 from gossamer.ops.diagnosis.recovery.situation import Situation
 from gossamer.ops.diagnosis.rules.departed_nodes import remove_node_steps
-from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
+from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, SAVE, Step, with_alternatives
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, SENTINEL, NodeSample
+
+
+@dataclass(frozen=True)
+class Blocked:
+    """The fact that the process of a silent server runs, and that its own finding says what to do about it."""
+
+
+def without_starts(steps: Sequence[Step], running: Collection[str]) -> list[Step]:
+    """Leave out the starts of servers that run, and the alternatives to those starts, which give them up."""
+    kept: list[Step] = []
+    for choice in with_alternatives(steps):
+        action = choice[0].action
+        if not (isinstance(action, Start) and all(each in running for each in action.servers)):
+            kept += choice
+    return kept
+
+
+def other_silent_targets(situation: Situation, node: NodeSample) -> list[str]:
+    """The other servers that the user has named, and about which no server has told anything."""
+    unknown = {each.name for each in situation.sample.systems if not each.kind and not each.primary_name}
+    nodes = situation.sample.nodes if situation.name in unknown else []
+    return [each.address for each in nodes if each.system in unknown and not each.fields and each is not node]
+
+
+def first_start_steps(node: NodeSample, others: Sequence[str]) -> list[Step]:
+    """Start one of several targets that are all down. Another may have replaced it, and both would be primaries."""
+    ran_last = Condition(
+        "ran-last",
+        f"Unless another copy of its data has run later (compare its log with those of {listed(others)})",
+        (node.address, *others),
+    )
+    return [
+        copy_files_step(node, SAVE),
+        start_step(node, phase=PROMOTE, condition=ran_last),
+        *failed_start_steps(node),
+        Step(
+            "Run the doctor again before you start a server that has the same data",
+            RunDoctor(),
+            phase=PROMOTE,
+            condition=Condition("started", f"If you have started {node.address}", (node.address,)),
+        ),
+    ]
 
 
 def unknown_role_steps(node: NodeSample, others: Sequence[NodeSample]) -> list[Step]:

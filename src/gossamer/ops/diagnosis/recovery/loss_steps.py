@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Collection, Iterator
 from typing import Final
 
@@ -11,7 +12,7 @@ from gossamer.ops.common.commands import (
     restore_command,
 )
 from gossamer.ops.common.reports import Info
-from gossamer.ops.diagnosis.actions import Condition, CopyDirectory, Task
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition, CopyDirectory, CopySnapshot, Task
 from gossamer.ops.diagnosis.key_counts import count, successes
 from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import NodeSample
@@ -53,7 +54,7 @@ def keep_files_steps(node: NodeSample, settings: Info, keeps_snapshot: bool) -> 
 def resume_step(node: NodeSample, name: str, value: str | None) -> Step:
     text = f"After the recovery, turn the {WRITERS[name][1]} of {node.address} on again"
     if value is None:  # the former value is unknown
-        return Step(text, Task("resume-saves", node.address), phase=PREVENT)
+        return Step(text, Change("resume-saves", node.address, (name,)), phase=PREVENT)
     return Step(text, cli_command(node.address, "CONFIG", "SET", name, value), phase=PREVENT)
 
 
@@ -67,6 +68,38 @@ def unfinished_steps(node: NodeSample, before: Info, now: Info) -> list[Step]:
 
 def path_of(settings: Info, name: str) -> str:
     return posixpath.join(settings.get("dir") or "DATA_DIRECTORY", name)
+
+
+def snapshot_path(settings: Info) -> str:
+    return path_of(settings, settings.get("dbfilename") or "dump.rdb")
+
+
+def ignored_snapshot_steps(node: NodeSample, written_at: float) -> list[Step]:
+    """Bring back the keys of a snapshot that the start has ignored. The AOF then keeps them.
+
+    The file's name has the snapshot's time, so that a later plan cannot overwrite it with another snapshot.
+    """
+    address = node.address
+    file = "-".join(re.findall(r"[A-Za-z0-9.]+", f"ignored {address} {written_at:.0f}")) + ".rdb"
+    return [
+        Step(
+            f"At once, copy the RDB file of {address} to {file} on this machine",
+            CopySnapshot(address, file),
+            phase=SAVE,
+        ),
+        Step(
+            f"Add the keys that {address} lacks",
+            restore_command(file, address, "--keys", "*", "--ttl", "keep"),
+            loses="the saved values of keys in conflict (the file keeps them, and their error does not stop this plan)",
+            phase=REJOIN,
+            condition=Condition("keys-needed", "Unless the snapshot's keys are obsolete", (address,)),
+        ),
+        Step(
+            f"Renew the snapshot of {address}, and keep {file}",
+            cli_command(address, "BGSAVE", "SCHEDULE"),
+            phase=PREVENT,
+        ),
+    ]
 
 
 def aof_restore_step(
@@ -84,11 +117,10 @@ def aof_restore_step(
 
 
 def snapshot_restore_step(node: NodeSample, settings: Info, databases: Collection[int]) -> Step:
-    path = path_of(settings, settings.get("dbfilename") or "dump.rdb")
     only = ["--db", *map(str, databases)] if len(databases) == 1 else []
     return Step(
         f"On the host of {node.address}, add the missing keys as its last snapshot has them",
-        restore_command(path, node.address, "--keys", "*", "--ttl", "keep", *only),
+        restore_command(snapshot_path(settings), node.address, "--keys", "*", "--ttl", "keep", *only),
         phase=REJOIN,
         condition=Condition("no-newer-backup", "Unless a backup is newer", (node.address,)),
     )
@@ -119,7 +151,9 @@ def stop_deletion_steps(node: NodeSample, is_flush: bool) -> list[Step]:
     return [
         Step("Stop the client", Task("stop-deleting-client", address), condition=unintended),
         Step(
-            "Give its user the rules -flushall -flushdb", Task("deny-flushes", address), condition=unintended
+            "Give its user the rules -flushall -flushdb",
+            Change("deny-flushes", address, (USERS,)),
+            condition=unintended,
         ),
     ]
 

@@ -13,9 +13,18 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gossamer.ops.diagnosis import kinds
+from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Place
 from gossamer.ops.diagnosis.recovery.absent_primary import absent_primary_recovery
-from gossamer.ops.diagnosis.recovery.absent_servers import is_former_address, return_steps, unknown_role_steps
+from gossamer.ops.diagnosis.recovery.absent_servers import (
+    Blocked,
+    first_start_steps,
+    is_former_address,
+    other_silent_targets,
+    return_steps,
+    unknown_role_steps,
+    without_starts,
+)
 from gossamer.ops.diagnosis.recovery.endangered_copies import (
     guarded_primary_recoveries,
     unlinked_replica_recoveries,
@@ -51,6 +60,8 @@ def with_recovery(
         question = ownership_steps(suspects, passwordless)
         if recoveries or question:
             own = [with_steps(finding, recoveries, precautions, question) for finding in own]
+        if running := [each.place.server for each in own if each.fact(Blocked)]:
+            own = [replace(each, steps=without_starts(each.steps, running)) for each in own]
         completed += (
             without_foreign_commands(each, suspects) if each.severity == NOTICE else each for each in own
         )
@@ -68,6 +79,8 @@ def with_steps(
     steps = [step for each in own for step in each.steps] + list(finding.steps)
     if severity != NOTICE:
         steps = [*question, *steps]
+    elif all(step.action == Task("read-log", finding.place.server) for step in steps):
+        precautions = ()  # reading endangers nothing
     return replace(
         finding,
         severity=severity,
@@ -80,12 +93,16 @@ def recoveries_of(situation: Situation) -> Iterator[Recovery]:
     """All recoveries of a system. The promotions come first, because the others depend on `Situation.successors`."""
     returning = []
     for node in situation.nodes.values():
-        if not situation.finding(kinds.DOWN, node):
+        if not (down := situation.finding(kinds.DOWN, node)):
             yield from running_primary_recoveries(situation, node)
+        elif down.fact(Blocked):
+            continue
         elif (
             not situation.topology and node.state == DEAD and (others := situation.servers_of_other_targets())
         ):
             yield Recovery(unknown_role_steps(node, others), [kinds.DOWN], [Place.of(node)])
+        elif node.state == DEAD and (silent := other_silent_targets(situation, node)):
+            yield Recovery(first_start_steps(node, silent), [kinds.DOWN], [Place.of(node)])
         elif is_only_primary(situation, node):
             yield absent_primary_recovery(situation, node)
         elif not is_former_address(situation, node):

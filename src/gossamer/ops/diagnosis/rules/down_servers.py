@@ -93,6 +93,7 @@ def slow_server(node: NodeSample, window: Window) -> Finding:
         explanation.why,
         who=explanation.who,
         steps=explanation.steps,
+        facts=explanation.facts,
     )
 
 
@@ -114,6 +115,7 @@ def down_server(node: NodeSample, window: Window) -> Finding:
         explains=outage.explains,
         leads_to=outage.leads_to,
         variant=impact.role,
+        facts=explanation.facts,
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
@@ -24,7 +25,7 @@ from gossamer.ops.diagnosis.rules.sites import (
 from gossamer.ops.diagnosis.server_view import NAMED, Server, of_application
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.client_list import UNKNOWN_COMMAND
-from gossamer.ops.sampling.samples import SENTINEL
+from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 
 REPEATED: Final = 2  # one error may be a person's
 HANDSHAKE_ERRORS: Final = 4  # for each new connection: what a library tries, and a server before 7.2 lacks
@@ -230,6 +231,29 @@ def unknown_commands(server: Server) -> int:
     if is_named:
         least = REPEATED
     return nameless if nameless >= least else 0
+
+
+def past_errors(node: NodeSample) -> list[str]:
+    """The codes that an application has got since the server's start. Infrequent errors miss a short window."""
+    window = Window()
+    window.answers[node.address] = [replace(node, fields={}), node]
+    since_start = Server(window, node)
+    errors = suspect_errors(since_start)[0]
+    # A library whose handshake gets NOAUTH sends none of its commands. The doctor's own test is a PING.
+    handshakes = handshake_failures(since_start)
+    refused = real_rejections(since_start).total() + handshakes.total() - handshakes["info"]
+    refused -= sum(count for code, count in errors.items() if code in REFUSALS and code not in SHARED)
+    failed = real_failures(since_start).total()
+    failed -= sum(count for code, count in errors.items() if code not in (*REFUSALS, *SHARED))
+    others = sum(since_start.rejected.get(name, 0) for name in ("ping", "info"))
+    is_real = {
+        "NOAUTH": refused > 0 and errors.get("NOAUTH", 0) > others,
+        "NOPERM": False,  # ACL LOG has their times
+        "ERR": failed > 0,
+    }
+    return sorted(
+        code for code in errors if errors[code] > 0 and code not in NORMAL_ERRORS and is_real.get(code, True)
+    )
 
 
 class ExplainedErrors:

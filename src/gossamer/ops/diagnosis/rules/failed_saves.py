@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final, NamedTuple
 
-from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import restore_command, tool_command
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import RunDoctor, Start, Stop, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.placement import ATTACKED, CLOSE_PORT
-from gossamer.ops.diagnosis.server_log import FILES, log_name, logged_error
+from gossamer.ops.diagnosis.server_log import FILES, host_facts, log_name, logged_error, repair_for
 from gossamer.ops.diagnosis.server_view import Server, duration, of_application, paragraph
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.samples import PRIMARY
+from gossamer.ops.sampling.write_refusal import WRITE_REFUSAL
 
 RESCUE_DIRECTORY: Final = "rescued-data"  # in the operator's working directory
+# INFO says that the last attempt has failed, so its error counts however old it is.
+LAST_FAILURE: Final = replace(FILES, span_s=math.inf)
 
 
 class FileWrite(NamedTuple):
@@ -50,7 +55,7 @@ def failed_save(server: Server) -> Iterator[Finding]:
         write.severity,
         kinds.PERSISTENCE,
         f"The last {write.name} failed",
-        paragraph(effect_text(server, write), cause),
+        paragraph(cause, effect_text(server, write)),
         steps,
         who=server.senders(of_application(server.rejected)) if "MISCONF" in server.errors else "",
         explains=["MISCONF"],
@@ -77,16 +82,18 @@ def cause_and_repair(server: Server, write: FileWrite) -> tuple[str, list[Step]]
         return "Its directory has been deleted.", new_directory_steps(server)
     if directory and ATTACKED.search(directory):
         return f"dir is {directory}, which attackers set to run their own programs.", [CLOSE_PORT]
-    if error := logged_error(server, FILES):
+    error = logged_error(server, LAST_FAILURE)
+    if reply := WRITE_REFUSAL.result(server.node):
+        facts = host_facts(server)
+        limit = (
+            f"Its files may have {size_text(facts.file_size_limit)} at most." if facts.file_size_limit else ""
+        )
+        step = repair_for([reply], facts, FILES.repair).step(address, directory)
+        return paragraph(f'PING gets "{reply.rstrip(".")}".', error.sentence if error else "", limit), [step]
+    if error:
         return error.sentence, [error.step]
-    has_never_forked = server.node.number("total_forks") == 0 and "gossamer_version" not in server.node.info
-    if write.command == "BGSAVE" and has_never_forked:
-        return "The server could not fork.", [
-            Step("Set vm.overcommit_memory to 1 on its host", Task("allow-overcommit", address)),
-            Step("Check its limits for memory and processes", Task("raise-process-limit", address)),
-        ]
-    cause = f"The usual causes are space, permissions and memory for the fork; {log_name(server)} says which."
-    return cause, [FILES.repair.step(server)]
+    step = Step(f"Remove the cause that {log_name(server)} names", Task("fix-directory", address))
+    return f"Only {log_name(server)} says why, which the doctor reads on the server's host.", [step]
 
 
 def new_directory_steps(server: Server) -> list[Step]:

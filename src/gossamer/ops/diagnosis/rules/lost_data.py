@@ -15,6 +15,7 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.ignored_snapshots import ignored_snapshot
 from gossamer.ops.diagnosis.key_counts import DELETIONS, KeyCount, evicts_any_key, is_cache, successes
 from gossamer.ops.diagnosis.past_losses import (
     CAME_BACK_EMPTY,
@@ -101,7 +102,8 @@ class ShardKeys:
 
     def add_past_losses(self, server: Server, losses: dict[Kind, Loss]) -> None:
         """Add the losses from before the first sample, and keep looking for them while one is serious."""
-        for loss in filter(None, (past_flush(server), empty_start(server), stale_start(server))):
+        found = (past_flush(server), ignored_snapshot(server), empty_start(server), stale_start(server))
+        for loss in filter(None, found):
             if losses.setdefault(loss.kind, loss) is loss and loss.is_serious:
                 until = server.node.at + 2 * max(WINDOW_S, server.elapsed_s)
                 self.looks_back_until = max(self.looks_back_until, until)
@@ -178,7 +180,10 @@ class ShardKeys:
         return self.settings[node.address]
 
     def finding(self, server: Server, loss: Loss) -> Finding:
-        if loss.is_serious:
+        if loss.snapshot is not None:
+            severity, why = WARNING if loss.is_serious else NOTICE, loss.why
+            steps = loss_steps.ignored_snapshot_steps(server.node, loss.snapshot.written_at)
+        elif loss.is_serious:
             severity, steps = WARNING, list(self.recovery_steps(server, loss))
             why = f"{loss.why} If that was intended, nothing needs to be done."
         else:

@@ -13,13 +13,13 @@ from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.sampling.client_list import BLOCKING_POPS
+from gossamer.ops.sampling.client_list import LIST_POPS as POPS
 from gossamer.ops.sampling.key_survey import KEY_SURVEY, Key, survey_of
 
 QUEUE: Final = Kind("queue", "A queue is long, and its consumers are missing or too slow.")
 
 PUSHES: Final = ("lpush", "rpush")
-BLOCKING_POPS: Final = ("blpop", "brpop", "blmove", "blmpop", "brpoplpush")
-POPS: Final = (*BLOCKING_POPS, "lpop", "rpop", "lmove", "lmpop", "rpoplpush")
 # With one of these, a client can take any number of items. After LRANGE, it may delete the list.
 BULK_TAKES: Final = ("lpop", "rpop", "lmpop", "blmpop", "ltrim", "lrem", "lrange")
 EXPIRES: Final = ("expire", "pexpire", "expireat", "pexpireat")
@@ -59,7 +59,12 @@ def is_filling(server: Server) -> bool:
 
 
 def is_consuming(server: Server) -> bool:
-    """Whether clients take items from lists. An idle worker repeats its blocking command about once a second."""
+    """Whether clients take items from lists. An idle worker repeats its blocking command about once a second.
+
+    A busy one takes nothing for as long as its job lasts, which can be longer than the window.
+    """
+    if any(0 < each.idle_s <= USED_S for each in server.clients.workers):
+        return True
     idle_calls = server.number("blocked_clients") * (server.elapsed_s + 1)
     return server.successes(*POPS, "ltrim") > min(idle_calls, server.successes(*BLOCKING_POPS))
 

@@ -68,7 +68,7 @@ def recent_start(server: Server) -> Iterator[Finding]:
     if any(server.node.at - at <= REPORTED_S for at in crashes):
         yield crashed(server, [run for at, run in crashes.items() if server.node.at - at <= COUNTED_S])
     elif len(runs) > 1 and runs[-2].has_shut_down and follows_directly(runs[-1], runs[-2], all_runs):
-        why = f"{start_sentence(server)} Its log shows a shutdown before that."
+        why = "Its log shows a shutdown before its start."
         yield restart_finding(server, NOTICE, "clean", "The server was shut down and started again", why, [])
     elif seen_count >= FREQUENT_RESTARTS:
         yield frequent_restarts(server, seen_count)
@@ -78,16 +78,21 @@ def recent_start(server: Server) -> Iterator[Finding]:
 
 def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
     """The log shows that these runs have ended without a shutdown."""
-    # A crash report tells more than a silent end, even if it is not the last.
-    telling = next((run for run in reversed(crashes) if run.crash_quotation()), crashes[-1])
+    # A crash report or an error tells more than a silent end, even if it is not the last.
+    telling = next(
+        (run for run in reversed(crashes) if run.crash_quotation() or run.exit_errors()), crashes[-1]
+    )
     times = number_of(len(crashes), "time") if len(crashes) > 1 else "once"
     count = f"In the last hour, it has ended {times} without a shutdown."
-    why = " ".join([start_sentence(server), count, telling.ending(), loss_sentence(server)])
+    why = " ".join([telling.ending(), start_sentence(server), count, loss_sentence(server)])
+    address = server.node.address
     if telling.crash_quotation():
         text = f"Find the cause in the crash report in {log_name(server)}"
+    elif telling.exit_errors():
+        text = f"Find out what has caused that error of {address}, so that it does not return"
     else:
-        text = f"Find what has killed {server.node.address}, in dmesg or the log of its service manager"
-    steps = [Step(text, Task("read-log", server.node.address), phase=PREVENT)]
+        text = f"Find what has ended {address}, in dmesg or the log of its service manager"
+    steps = [Step(text, Task("read-log", address), phase=PREVENT)]
     if len(crashes) > 1:
         return restart_finding(server, CRITICAL, "crashes", "The server keeps crashing", why, steps)
     return restart_finding(server, WARNING, "crash", "The server has crashed and started again", why, steps)
@@ -104,9 +109,9 @@ def frequent_restarts(server: Server, count: int) -> Finding:
 
 def unexplained_start(server: Server, was_seen: bool) -> Finding:
     """No log shows what preceded the start."""
-    why = f"{start_sentence(server)} Whether that was its first start, or followed a shutdown or a crash, is unknown."
+    why = "Whether that was its first start, or followed a shutdown or a crash, is unknown."
     step = Step(
-        f"Read why in {log_name(server)} or the kernel's",
+        "Read why in its log or the kernel's",
         Task("read-log", server.node.address),
         phase=PREVENT,
         condition=UNPLANNED,
