@@ -40,7 +40,8 @@ def test_a_failed_save_gets_its_cause_or_the_path_of_the_log():
     found = logged(UNSAVED | {"total_forks": 0}, line)
     assert f'Its log says "{line}".' in found.why and "could not fork" not in found.why
     assert "write its files in /data" in found.remedy()
-    assert "(/log)" in logged(UNSAVED, line, age_s=3600).why
+    assert line in logged(UNSAVED, line, age_s=3600).why  # INFO says that no later save has succeeded
+    assert "(/log)" in logged(UNSAVED).why
     assert '/data would get "No space left on device"' in logged(UNSAVED, fault="No space left on device").why
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.diagnosis.actions import Task
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition, Task
 from gossamer.ops.diagnosis.server_view import Server, command_text, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.absent_commands import ABSENT_COMMANDS, OFTEN_RENAMED
@@ -14,6 +14,11 @@ from gossamer.ops.sampling.samples import version_of
 
 BULK_LIMIT: Final = "proto-max-bulk-len"
 BULK_DEFAULT: Final = 512 << 20
+# The server counts these errors like any other ERR.
+TOO_LONG: Final = Condition(
+    "values-too-long",
+    'If the log of a client says "invalid bulk length" or "string exceeds maximum allowed size"',
+)
 SWITCHES: Final = {"debug": "enable-debug-command", "module|load": "enable-module-command"}
 
 
@@ -48,8 +53,9 @@ BY_CODE: Final = {
     "NOAUTH": task_cause(
         "Clients send commands without logging in.", "Give these clients the password", "fix-client-login"
     ),
-    "NOPERM": task_cause(
-        "An ACL user lacks a permission.", "Grant the right that ACL LOG names with ACL SETUSER", "edit-users"
+    "NOPERM": Cause(
+        "An ACL user lacks a permission.",
+        [Step("Grant the right that ACL LOG names with ACL SETUSER", Change("edit-users", "", (USERS,)))],
     ),
     "BUSYKEY": client_fault("The key to restore exists already.", "Make the client skip such keys"),
     "EXECABORT": client_fault("A command of the transaction was refused."),
@@ -179,7 +185,9 @@ def bulk_limit(server: Server) -> Cause | None:
         return None
     return Cause(
         f"Values probably exceed {BULK_LIMIT}, which is {size_text(limit)}.{server.difference(BULK_LIMIT)}",
-        server.config_set(BULK_LIMIT, server.larger_value(BULK_LIMIT) or "512mb", f"Raise {BULK_LIMIT}"),
+        server.config_set(
+            BULK_LIMIT, server.larger_value(BULK_LIMIT) or "512mb", f"Raise {BULK_LIMIT}", condition=TOO_LONG
+        ),
     )
 
 

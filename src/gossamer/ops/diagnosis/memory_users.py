@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.rules.consumer_groups import MANY_PENDING
 from gossamer.ops.diagnosis.rules.queues import (
     LONG,
@@ -41,6 +41,10 @@ OVERHEADS: Final = {
         "Make clients unsubscribe from the channels that they have used",
     ),
 }
+LOWERED: Final = {
+    "mem_replication_backlog": "repl-backlog-size",
+    "tracking_total_keys": "tracking-table-max-keys",
+}
 
 
 class MemoryUser(NamedTuple):
@@ -67,7 +71,7 @@ def memory_users(server: Server) -> Iterator[MemoryUser]:
             yield MemoryUser(
                 taken,
                 f"{what} take about {size_text(taken)}.",
-                (Step(advice, Task("reduce-overhead"), phase=PREVENT),),
+                (Step(advice, reduction(field), phase=PREVENT),),
             )
     survey = survey_of(server.node)
     yield from (large_key(server, key) for key in survey.keys[:1])
@@ -81,6 +85,11 @@ def memory_users(server: Server) -> Iterator[MemoryUser]:
         yield MemoryUser(
             survey.unexplained_bytes, text, (largest_keys_step(server, largest_database(server)),)
         )
+
+
+def reduction(field: str) -> Task:
+    name = "reduce-overhead"
+    return Change(name, "", (LOWERED[field],)) if field in LOWERED else Task(name)
 
 
 def largest_keys_step(server: Server, database: int) -> Step:

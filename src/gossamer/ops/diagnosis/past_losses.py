@@ -29,7 +29,10 @@ from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 from gossamer.ops.sampling.slow_log import slow_commands
 
 FLUSHED: Final = Kind("flushed", "A client has run `FLUSHALL` or `FLUSHDB`.")
-EMPTIED: Final = Kind("came-back-empty", "A restart or a failover has left a shard with far fewer keys.")
+EMPTIED: Final = Kind(
+    "came-back-empty",
+    "A restart or a failover has left a shard with far fewer keys, or `appendonly yes` has made a start ignore the snapshot.",
+)
 FALLEN: Final = Kind(
     "keys-fell",
     "A database has suddenly lost many of its keys. Expiry, resharding and finished jobs do not count.",

@@ -155,7 +155,11 @@ def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
     """A process on this host has the server's port, but not at the address that was asked."""
     host, elsewhere = parse_address(node.address).host, " and ".join(listeners)
     steps = [
-        Step(f"Add {host} to the server's bind", Task("fix-bind", node.address), phase=VERIFY),
+        Step(
+            f"Add {host} to the server's bind, with CONFIG SET and for its next start",
+            Task("fix-bind", node.address),
+            phase=VERIFY,
+        ),
         Step(
             f"Point its clients and replicas at {listeners[0]}",
             Task("point-clients", node.address),
@@ -177,6 +181,8 @@ def delay(node: NodeSample, window: Window) -> Explanation:
         return overload_explanation(node, overload)
     if errors:
         why = f"Its log ends with {quotations(errors)}, {age_text(errors[-1].at, window)}. {why}"
+    elif facts.directory_fault:  # its log may be on the same disk
+        why = f"{fault_sentence(facts)} {why}"
     who, steps = "", [check_process_step(node)]
     if answer := window.last_answers.get(node.address):
         server = server_of(answer)

@@ -407,7 +407,9 @@ class FollowedSystem:
 
     def node_sample(self, node: DiscoveredNode, shard: int, answers: dict[Address, Answer]) -> NodeSample:
         answer = self.member_answer(node.address, answers)
-        role = SENTINEL if node.role == SENTINEL else role_in(answer, node.role)
+        # A cluster's replica calls itself a primary until it has loaded its files.
+        is_loading = self.kind == "cluster" and answer.fields.get("loading") == "1"
+        role = node.role if node.role == SENTINEL or is_loading else role_in(answer, node.role)
         return NodeSample(
             str(node.address),
             self.name,

@@ -242,9 +242,15 @@ def closed_process(node: NodeSample, sockets: list[Socket], log: Sequence[LogLin
                 )
             else:  # the ID may since have been given to another program
                 is_server = process.name == last_writer and bool(SERVER_PROGRAM.search(command))
-            if is_server and shares_network(process) and not listeners & open_files(process):
+            if is_server and shares_network(process) and not may_listen(process, listeners):
                 return process
     return None
+
+
+def may_listen(process: Path, listeners: set[str]) -> bool:
+    """Whether it may hold one of these sockets. Only its own user can see its files."""
+    files = open_files(process)
+    return bool(listeners & files if files else listeners)
 
 
 def shares_network(process: Path) -> bool:
@@ -310,6 +316,8 @@ def read_tail(path: Path) -> tuple[str, float]:
                 status = os.fstat(file.fileno())
                 file.seek(max(0, status.st_size - TAIL_BYTES))
                 tail = file.read(min(status.st_size, TAIL_BYTES)) or b""
+            if status.st_size > TAIL_BYTES:  # the rest of a process ID would look like another process
+                tail = tail.partition(b"\n")[2]
             return tail.decode(errors="replace"), status.st_mtime
     return "", 0.0
 

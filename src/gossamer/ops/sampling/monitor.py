@@ -265,7 +265,7 @@ class Monitor:
         try:
             connected = [link for link in self.links.values() if link.connection is not None]
             answers = self.ask(self.links)
-            answers |= self.ask_again(connected)
+            answers |= self.ask_again([*connected, *self.heard_links()])
         finally:
             if has_lock:
                 self.request_lock.release()
@@ -302,12 +302,19 @@ class Monitor:
                 if link := self.links.get(site.denied_by.pop()):
                     link.own.update(("errorstat_NOPERM.count", "cmdstat_hgetall.rejected_calls"))
 
+    def heard_links(self) -> list[MonitorLink]:
+        """Those that were refused, although other servers hear from theirs. It may just have started again."""
+        heard = (self.links.get(address) for system in self.systems for address in system.signs)
+        return [link for link in heard if link is not None and link.cause is ErrorCause.REFUSED]
+
     def ask_again(self, links: list[MonitorLink]) -> dict[Address, Answer]:
         """Reconnect to the servers that have closed our connection, and ask them again.
 
         They need not be down: a Sentinel's failover disconnects all clients.
         """
-        closed = [link for link in links if link.connection is None and link.cause not in TIMEOUTS]
+        closed = [
+            link for link in dict.fromkeys(links) if link.connection is None and link.cause not in TIMEOUTS
+        ]
         if not closed:
             return {}
         for link in closed:

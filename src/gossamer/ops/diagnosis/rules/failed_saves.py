@@ -23,6 +23,12 @@ from gossamer.ops.sampling.write_refusal import WRITE_REFUSAL
 RESCUE_DIRECTORY: Final = "rescued-data"  # in the operator's working directory
 # INFO says that the last attempt has failed, so its error counts however old it is.
 LAST_FAILURE: Final = replace(FILES, span_s=math.inf)
+WITHOUT_FORK: Final = (
+    "save",
+    "flushall",
+    "shutdown",
+    "config|resetstat",
+)  # the last one resets the count of forks
 
 
 class FileWrite(NamedTuple):
@@ -49,7 +55,9 @@ def failed_save(server: Server) -> Iterator[Finding]:
     if write is None:
         return
     cause, steps = cause_and_repair(server, write)
-    if write.command and server.settings.get("dir") != "":  # otherwise the steps restart it
+    directory = server.settings.get("dir")
+    # Without a directory, the steps restart it. In an attacker's, the write would complete the attack.
+    if write.command and directory != "" and not ATTACKED.search(directory or ""):
         steps.append(Step("Write the file again", server.cli(write.command)))
     yield server.finding(
         write.severity,
@@ -93,7 +101,16 @@ def cause_and_repair(server: Server, write: FileWrite) -> tuple[str, list[Step]]
     if error:
         return error.sentence, [error.step]
     step = Step(f"Remove the cause that {log_name(server)} names", Task("fix-directory", address))
-    return f"Only {log_name(server)} says why, which the doctor reads on the server's host.", [step]
+    fork = "The server could not fork." if write.command == "BGSAVE" and could_not_fork(server) else ""
+    return paragraph(
+        fork, f"Only {log_name(server)} says why, which the doctor reads on the server's host."
+    ), [step]
+
+
+def could_not_fork(server: Server) -> bool:
+    """Whether a snapshot has failed without a fork, although nothing has saved in the foreground."""
+    has_other_reason = "gossamer_version" in server.node.info or server.total(*WITHOUT_FORK)
+    return server.node.number("total_forks") == 0 and not has_other_reason
 
 
 def new_directory_steps(server: Server) -> list[Step]:
@@ -118,4 +135,5 @@ def new_directory_steps(server: Server) -> list[Step]:
         Step(f"Stop {address}", Stop((address,)), loses="the writes since the backup"),
         Step("Start it again", Start((address,))),
         Step("Restore the backup", restore_command(RESCUE_DIRECTORY, address)),
+        Step("Save the restored keys", server.cli("BGSAVE", "SCHEDULE")),
     ]

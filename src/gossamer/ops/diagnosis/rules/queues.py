@@ -142,6 +142,7 @@ def unread_list_finding(server: Server, key: Key) -> Finding:
             Step(
                 "Limit its length with LTRIM",
                 Task("trim-list"),
+                loses="the items that it removes",
                 is_alternative=True,
                 condition=Condition("no-queue", "If it is not a queue"),
             ),
