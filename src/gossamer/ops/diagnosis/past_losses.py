@@ -31,7 +31,7 @@ from gossamer.ops.sampling.slow_log import slow_commands
 FLUSHED: Final = Kind("flushed", "A client has run `FLUSHALL` or `FLUSHDB`.")
 EMPTIED: Final = Kind(
     "came-back-empty",
-    "A restart or a failover has left a shard with far fewer keys, or `appendonly yes` has made a start ignore the snapshot.",
+    "A restart or a failover has left a shard with far fewer keys, or `appendonly yes` has hidden its snapshot.",
 )
 FALLEN: Final = Kind(
     "keys-fell",
