@@ -39,6 +39,9 @@ def test_the_last_warnings_of_a_run_replace_the_guess_of_a_kill():
     assert "SIGKILL" in ending("Write error saving DB", "Ready to accept connections")
     said = ending("Ready to accept connections", "Write error saving DB: Input/output error")
     assert "Input/output error" in said and "SIGKILL" not in said and "exited" not in said
+    assert "Write error" not in ending(
+        "Write error", "AOF write error looks solved. The server can write again."
+    )
 
 
 def test_a_line_that_the_tail_cuts_is_not_that_of_another_process(tmp_path):

@@ -10,7 +10,7 @@ from gossamer.ops.diagnosis.plan import plans_of
 from gossamer.ops.diagnosis.steps import SAVE, Step
 from gossamer.ops.doctor.collection import Collection
 from gossamer.ops.doctor.examination import examine, report_lines
-from gossamer.ops.doctor.output import incident_lines
+from gossamer.ops.doctor.output import incident_lines, reminder_lines
 from gossamer.ops.sampling import client_list
 from gossamer.ops.sampling.key_survey import Key
 from gossamer.ops.screens import alert_text
@@ -69,6 +69,17 @@ def test_a_plan_has_the_same_task_once_unless_it_follows_different_steps():
         ]
     )
     assert text.count("Repair its disk") == 3
+
+
+def test_the_reminder_says_whose_step_comes_first():
+    place, other = Place("s", ("a:1",)), Kind("other", "")
+    findings = [
+        Finding(WARNING, KIND, place, "Fault", "", steps=[Step("Repair it", Task("repair"))]),
+        Finding(WARNING, other, place, "Danger", "", steps=[Step("Save it", Task("save"), phase=SAVE)]),
+    ]
+    assert "[other]:\n  1. Save it" in "\n".join(
+        reminder_lines([""] * 30, plans_of(sample(0, node()), findings))
+    )
 
 
 def test_a_worker_whose_job_outlasts_the_window_consumes_its_queue():

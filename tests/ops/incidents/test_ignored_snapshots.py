@@ -77,6 +77,7 @@ def test_the_plan_brings_the_keys_of_an_ignored_snapshot_back(product, tmp_path,
 
 
 @mainly_on(VALKEY, *PRODUCTS[:4])
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     "history", ["second start", "no log", "rewrite", "no preamble", "copied in", "stale AOF"]
 )

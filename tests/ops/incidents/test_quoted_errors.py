@@ -124,8 +124,9 @@ def test_an_exit_after_a_write_error_is_not_blamed_on_a_kill(product, filler_lin
 
 
 @pytest.mark.timing
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("log_name", ["", "member.log"], ids=["standard output", "logfile"])
-def test_a_member_that_waits_for_space_is_not_started_again(log_name):
+def test_a_member_that_waits_for_space_is_not_started_again(log_name, monkeypatch):
     with GroupOfProcesses(arguments=[*NO_SLOW_LOG, "--logfile", log_name]) as group:
         blocked = group.primary()
         others, process_id = group.followers(), blocked.pid
@@ -133,6 +134,9 @@ def test_a_member_that_waits_for_space_is_not_started_again(log_name):
         limit_files(blocked)
         overfill(blocked)
         group.primary(others)
+        with monkeypatch.context() as elsewhere:
+            elsewhere.setattr("gossamer.ops.doctor.collection.read_host", lambda *_: None)
+            assert actions_in(examine(others[0])[1])[0] == "read-log"
         for targets in (others[:1], [blocked]):
             findings, plans = examine(*targets)
             assert findings["down"]["why"].startswith('Its log ends with "Error writing to the AOF file')

@@ -78,8 +78,14 @@ class Run:
         warnings = [
             line for line in self.lines if line.is_warning and line.at >= self.ended_at - LAST_ERRORS_S
         ]
-        errors = {line.text: line for line in warnings if not matching(server_log.START_ADVICE, [line])}
-        return sorted(errors.values(), key=lambda line: line.at)[-ERRORS_QUOTED:]
+        errors: dict[str, LogLine] = {}  # by their text
+        for line in warnings:
+            errors.pop(line.text, None)
+            if matching(server_log.RECOVERY, [line]):
+                errors.clear()
+            elif not matching(server_log.START_ADVICE, [line]):
+                errors[line.text] = line
+        return list(errors.values())[-ERRORS_QUOTED:]
 
     def exit_errors(self) -> list[LogLine]:
         """Its last errors, if they say that it gives up."""

@@ -49,6 +49,7 @@ READY: Final = "Ready to accept connections|The server is now ready to accept co
 SHUTDOWN: Final = r"\w+ is now ready to exit"
 EXIT: Final = r".*\b([Ee]xiting|aborting)\b"  # as a run's last warning
 BLOCKING: Final = r".*Blocking until there is space"
+RECOVERY: Final = r".*can write again"  # a warning that ends the earlier errors
 NEW_AOF: Final = (
     r"Creating AOF base file .* on server start|appendonly is on and there is no append only file"
 )

@@ -105,6 +105,13 @@ def closed_port(node: NodeSample, window: Window, consequence: str) -> Explanati
             "or the server is not running."
         )
         return Explanation(why, [step])
+    shard = window.latest.shards[node.system, node.shard]
+    if node.address not in window.evidence.silent_hosts and any(
+        each.status.quorum.is_self_electing for each in shard
+    ):
+        text = f"On the host of {node.address}, read the end of its log, and check that its process has ended"
+        step = Step(text, Task("read-log", node.address), phase=VERIFY)
+        return Explanation(f"{why} A member also closes its port while it waits for disk space.", [step])
     return Explanation(f"{why} If it still runs, its bind or a firewall excludes this address.")
 
 

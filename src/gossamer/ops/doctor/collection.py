@@ -41,6 +41,7 @@ from gossamer.ops.sampling.local_host import (
     Socket,
     connection_holders,
     facts_of,
+    is_local,
     other_listeners,
     process_of,
     reached_file_limit,
@@ -428,7 +429,7 @@ def read_silent_servers(
         others = known - aliases_of(node, collection.samples[-1])
         if node.cause is ErrorCause.REFUSED and (listeners := other_listeners(node, sockets, others)):
             evidence.other_listeners[node.address] = listeners
-        else:
+        elif is_local(parse_address(node.address).host):
             steps[node.address] = partial(silent_facts, node, sockets)
     evidence.silent_hosts = in_time(monitor, evidence, "the log", steps) if steps else {}
     running = {address for address, facts in evidence.silent_hosts.items() if facts.process_id}

@@ -162,6 +162,8 @@ def reminder_lines(printed: Sequence[str], plans: Sequence[Plan]) -> list[str]:
     evidence = [f"    {cause.explanation()}", *([f"    Who: {cause.who}"] if cause.who else [])]
     steps = shown_steps(plan.steps)
     step = list(step_lines(steps[:1], "  "))
+    if steps and cause.kind not in steps[0].kinds:
+        step.insert(0, f"  The plan begins with another finding, [{steps[0].kinds[0]}]:")
     if len(steps) > 1:
         step.append(f"  The plan for {plan.system} above has the rest.")
     while evidence and screen_rows([*title, *evidence, *step]) > SCREEN_ROWS:

@@ -222,8 +222,6 @@ def silent_facts(node: NodeSample, sockets: list[Socket]) -> HostFacts:
 def closed_process(node: NodeSample, sockets: list[Socket], log: Sequence[LogLine]) -> Path | None:
     """Find a server that runs, but has closed its port, as a group's primary does while its disk is full."""
     address = parse_address(node.address)
-    if not is_local(address.host):
-        return None
     hosts = {
         "*",
         "0.0.0.0",
@@ -299,7 +297,7 @@ def log_path(node: NodeSample, process: Path) -> Path:
 def configured_log(node: NodeSample) -> Path | None:
     """The log of a server on this host that cannot be asked, if a configuration file at a usual place names it."""
     address = parse_address(node.address)
-    for directory in CONFIG_DIRECTORIES if is_local(address.host) else ():
+    for directory in CONFIG_DIRECTORIES:
         for file in sorted(directory.glob("*.conf")):
             values = dict(DIRECTIVE.findall(read_tail(file)[0]))
             ports = (values.get("port", DEFAULT_PORT), values.get("tls-port"))
