@@ -70,6 +70,9 @@ def test_an_application_that_writes_to_a_sentinel_is_named(product, stack):
 
     # A connection without a known command is new for its first seconds.
     time.sleep(2.1)
+    assert not write()
+    (notice,) = [each for each in report(sentinel)[0]["findings"] if each["kind"] == "sentinel-clients"]
+    assert notice["severity"] == "notice"
     with in_step(write):
         status, findings, plans = examination([at(sentinel)])
     assert status == 3 and findings[0]["kind"] == "sentinel-clients" and "127.0.0.1:" in findings[0]["who"]

@@ -11,7 +11,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis.actions import Task
-from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
+from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
@@ -38,15 +38,16 @@ def recent_errors(server: Server) -> int:
 @server_rule(roles=(SENTINEL,))
 def sentinel_clients(server: Server) -> Iterator[Finding]:
     labels, errors = server.clients.senders.get(UNKNOWN_COMMAND), recent_errors(server)
-    if not labels or errors < REPEATED:
+    if not labels:
         return
+    count, span = (errors, server.span) if errors else (errors_of_others(server.node), "since its start")
     view = sentinel_view(server.node)
     name = f"the name {view.name}" if view else "the name of their primary"
     yield server.finding(
-        WARNING,
+        WARNING if errors >= REPEATED else NOTICE,
         SENTINEL_CLIENTS,
         "Clients take a Sentinel for a server",
-        f"It has refused {number_of(errors, 'request')} {server.span}. "
+        f"It has refused {number_of(count, 'request')} {span}. "
         "A Sentinel has no keys, and answers commands such as SET with ERR unknown command.",
         [Step(f"Turn the Sentinel mode of these clients on, with {name}", Task("use-sentinel-mode"))],
         who=f"an unknown command from {' and '.join(labels)}",
