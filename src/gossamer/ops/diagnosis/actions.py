@@ -7,7 +7,9 @@ operator (`tests/support/tools/operator.py`) is such a program.
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
-from typing import ClassVar
+from typing import ClassVar, Final
+
+USERS: Final = "user"  # the directive that defines one
 
 
 @dataclass(frozen=True)
@@ -151,6 +153,13 @@ class Task(Action):
     name = "task"
     task: str  # a stable name, such as "free-disk"
     server: str = ""
+
+
+@dataclass(frozen=True)
+class Change(Task):
+    """A task that changes settings or users of a running server. Without `server`, of the finding's servers."""
+
+    directives: tuple[str, ...] = ()  # USERS stands for the ACL users
 
 
 @dataclass(frozen=True)
