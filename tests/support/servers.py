@@ -22,7 +22,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
+from weakref import WeakValueDictionary
 
 import gossamer
 from gossamer.system.sockets import allow_rebinding
@@ -177,6 +178,9 @@ class ServerProcess:
     start_timeout_s = START_TIMEOUT_S
     start_poll_s = 0.01
     fork_server: ForkServer | None = None  # set by conftest.py
+    started: ClassVar[WeakValueDictionary[int, ServerProcess]] = (
+        WeakValueDictionary()
+    )  # the last on each port
     checks_cycles = IS_CAMPAIGN and sys.platform == "linux"
 
     def __init__(
@@ -221,6 +225,7 @@ class ServerProcess:
         with self.log.open("ab") as log:
             self.process = spawn(self.fork_server, words, environment, self.directory, log)
         atexit.register(self._kill)
+        self.started[self.port] = self
         deadline = time.monotonic() + self.start_timeout_s
         while not self.answers():
             if self.process.poll() is not None:

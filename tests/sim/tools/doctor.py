@@ -180,7 +180,7 @@ class DoctorsOperator(Operator):
 
     def holds_has_backup(self, *_):
         """There is none. But an earlier plan may have left files, and these are restored in its place."""
-        if "--exact" in self.step["command"]:  # only for a hijacked server, and none is simulated
+        if " BACKUP " in self.step["command"]:  # only for a hijacked server, and none is simulated
             return False
         for history, offset in self.restored.items():
             for name in sorted(glob.glob(f"saved-*-{history}-{offset}.rdb")):
@@ -189,7 +189,7 @@ class DoctorsOperator(Operator):
 
     # -- actions --------------------------------------------------------------------------------------------
 
-    def task(self, task, server):
+    def task(self, task, server, **_):
         """A repair of the host or the network. No client causes a simulated fault."""
         if task not in ("stop-busiest-clients", "await-requests", "check-address"):
             self.scenario.injector.wait_until_over()
@@ -244,11 +244,12 @@ class DoctorsOperator(Operator):
         server.start()
 
     def edit_configuration(self, server, directive, value):
-        if not directive:
-            self.server_at(server).call("CONFIG", "REWRITE")
-            return
         with (self.server_at(server).directory / CONFIG_FILE).open("a") as file:
             file.write(f"{directive} {value}\n")
+
+    def keep_changes(self, servers, directives):
+        for server in filter(lambda each: each.is_running, map(self.server_at, servers)):
+            server.call("CONFIG", "REWRITE")
 
     def copy_directory(self, server):
         shutil.copytree(self.server_at(server).directory, f"copy-{len(self.world.transcript)}")

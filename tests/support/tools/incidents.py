@@ -1,4 +1,4 @@
-"""Checks `gossamer doctor` on an incident: a client is hurt, the doctor names the cause, and its plan ends it."""
+"""Checks `gossamer doctor` on an incident: a client is hurt, the doctor names the cause, and its plan ends it for good."""
 
 import json
 import re
@@ -13,6 +13,7 @@ from gossamer.ops.doctor import examination as doctor
 from support.servers import wait_until
 from support.tools.manager import run_tool
 from support.tools.plans import ProcessOperator
+from support.tools.restarts import check_restarts, states_of
 from support.tools.scrambling import scramble, scrambled_messages
 
 
@@ -29,6 +30,7 @@ class Incident:
     # One step can be a pair.
     by_hand: dict[str, Callable[[], object]] | tuple[str, Callable[[], object]] | None = None
     servers: Sequence[object] = ()  # those that the plan may start, stop or copy
+    conditions: Sequence[str] = ()  # those that hold, although they usually do not
     keys: int | None = None  # how many must remain, if not all that the best copies had
 
 
@@ -154,13 +156,17 @@ def check_incident(incident, running=repeating):
     assert status == 3 and findings[0]["kind"] == incident.kind, findings
     text = " ".join(findings[0][part] for part in ("where", "text", "why", "who"))
     assert all(name in text for name in incident.names) and findings[0]["since"], findings[0]
-    ProcessOperator(incident.servers, incident.by_hand, incident.values).follow(plans)
+    states = states_of(plans)
+    operator = ProcessOperator(incident.servers, incident.by_hand, incident.values)
+    operator.true_conditions |= set(incident.conditions)
+    operator.follow(plans)
     wait_until(lambda: not incident.is_hurt())
     with running(incident.is_hurt):
         _, findings, after = examination(incident.arguments)
     assert not [each for each in findings if each["kind"] == incident.kind and each["since"]], findings
     expected = key_count(plans, ("primary", "replica")) if incident.keys is None else incident.keys
     assert key_count(after, ("primary",)) >= expected, (plans, after)
+    check_restarts(states)
 
 
 def check_healthy(arguments, work=lambda: None, running=repeating):

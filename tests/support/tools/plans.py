@@ -11,9 +11,11 @@ from gossamer.cli.main import main
 from support.servers import wait_until
 from support.systems.sentinels import read_from
 from support.tools.operator import Operator, shell_words
+from support.tools.restarts import put_on_command_line, started_at
 
 DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
-ONLY_LOOKING = ("check-address", "read-log")  # the tasks that change nothing
+# The tasks that change nothing. No test's Sentinel has an option that it does not report.
+ONLY_LOOKING = ("check-address", "read-log", "copy-sentinel-files", "set-sentinel-options")
 
 
 class Ways:
@@ -130,7 +132,7 @@ class ProcessOperator(Operator):
 
     # -- actions --------------------------------------------------------------------------------------------
 
-    def task(self, task, server):
+    def task(self, task, server, **_):
         assert task in ONLY_LOOKING, f"the test does not say how to do the task {task}"
 
     def add_replicas(self, server):
@@ -160,10 +162,11 @@ class ProcessOperator(Operator):
         self.values[file] = str(shutil.copy(snapshot, Path(self.directory, file)))
 
     def edit_configuration(self, server, directive, value):
-        if directive:
-            self.server_at(server).arguments += [f"--{directive}", self.values.get(value, value)]
-        else:
-            assert self.server_at(server).value("CONFIG", "REWRITE") == b"OK"
+        self.server_at(server).arguments += [f"--{directive}", self.values.get(value, value)]
+
+    def keep_changes(self, servers, directives):
+        for server in filter(is_running, map(started_at, servers)):
+            put_on_command_line(server, directives)
 
     def await_failover(self, server):
         following = b"master_port:%d\r\n" % self.server_at(server).port

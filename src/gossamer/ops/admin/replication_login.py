@@ -8,13 +8,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import compress
+from typing import Final
 
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.commands import Secret
 from gossamer.ops.common.discovery import Connect, Shard
 from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.common.targets import Access, Address
+
+PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
+USER_PASSWORD: Final = Secret("MASTERUSER_PASSWORD")
 
 
 @dataclass(frozen=True)
@@ -22,10 +27,16 @@ class StaleLogin:
     server: Address
     refused_by: Address
     is_primary: bool  # if so, `server` needs its masterauth only after a failover
+    user: str  # its masteruser
+    has_password: bool
 
     def __str__(self) -> str:
         when = "after a failover" if self.is_primary else "after its next disconnection"
-        return f"{self.refused_by} does not accept the masterauth of {self.server}, which cannot replicate {when}."
+        if not self.has_password:
+            return f"{self.server} has no masterauth, which {self.refused_by} requires, so it cannot replicate {when}."
+        user = f" for the user {self.user}" if self.user else ""
+        refusal = f"{self.refused_by} does not accept the masterauth of {self.server}{user}"
+        return f"{refusal}, which cannot replicate {when}."
 
 
 def stale_logins(
@@ -45,14 +56,20 @@ def stale_logins(
         for server, other in pairs + [(primary, replica.address) for replica in shard.replicas[:1]]:
             own, theirs = (settings.get(str(each), NO_SETTINGS) for each in (server, other))
             if (login := doubtful_login(own, theirs, access)) is not None:
-                logins.append((login, StaleLogin(server, other, server == primary)))
+                stale = StaleLogin(server, other, server == primary, user_in(own), bool(login.password))
+                logins.append((login, stale))
     refusals = in_parallel(lambda each: is_refused(each[1].refused_by, each[0], connect), logins, access)
     yield from compress([stale for _, stale in logins], refusals)
 
 
+def user_in(settings: Report) -> str:
+    """The user as which a server replicates; empty for the default one."""
+    return settings.get("masteruser") or settings.get("primaryuser") or ""
+
+
 def doubtful_login(own: Report, theirs: Report, access: Access) -> Access | None:
     """How a server logs in to replicate another, given their settings. None if that is unknown, or `requirepass`."""
-    user = own.get("masteruser") or own.get("primaryuser") or ""
+    user = user_in(own)
     password = own.get("masterauth" if "masterauth" in own else "primaryauth")
     if own.get("group-members") and not user and not password:
         password = own.get("requirepass")
@@ -70,7 +87,7 @@ def refused_by_shards(
         other = following.primary.address
         for node in shard.nodes() if shard is not following else ():
             own = settings.get(str(node.address), NO_SETTINGS)
-            user, password = own.get("masteruser") or "", own.get("masterauth")
+            user, password = user_in(own), own.get("masterauth")
             if password is None or (
                 not user and password == settings.get(str(other), NO_SETTINGS).get("requirepass")
             ):

@@ -83,12 +83,21 @@ class CopySnapshot(Action):
 
 @dataclass(frozen=True)
 class EditConfiguration(Action):
-    """Put a directive into a server's configuration file. Without one, the settings that it runs with."""
+    """Put a directive into a server's configuration file."""
 
     name = "edit-configuration"
     server: str
-    directive: str = ""
-    value: str = ""
+    directive: str
+    value: str
+
+
+@dataclass(frozen=True)
+class KeepChanges(Action):
+    """Put the values that these servers now run with into the files or command lines that start them."""
+
+    name = "keep-changes"
+    servers: tuple[str, ...]
+    directives: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -157,7 +166,7 @@ class Task(Action):
 
 @dataclass(frozen=True)
 class Change(Task):
-    """A task that changes settings or users of a running server. Without `server`, of the finding's servers."""
+    """A task that changes settings or users of a running server. Without `server`: the finding's, or all for a risk."""
 
     directives: tuple[str, ...] = ()  # USERS stands for the ACL users
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from gossamer.config.shared import is_shared
@@ -23,10 +24,14 @@ def config_set_command(sample: Sample, node: NodeSample, *words: object) -> Comm
     return command
 
 
+def setting_names(words: Sequence[object]) -> list[str]:
+    """The names among names and values in turn, which options may follow."""
+    return [str(word) for word in words[::2] if not str(word).startswith("--")]
+
+
 def unsaved_servers(sample: Sample, system: str, *words: object) -> list[NodeSample]:
     """The servers that would lose these settings in a restart: neither a file nor their group keeps them."""
-    names = [str(word) for word in words[::2] if not str(word).startswith("--")]
-    are_shared = all(map(is_shared, names))
+    are_shared = all(map(is_shared, setting_names(words)))
     return [
         node
         for node in sample.nodes

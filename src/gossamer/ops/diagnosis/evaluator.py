@@ -15,6 +15,7 @@ from gossamer.ops.diagnosis.changed_settings import with_changed_settings
 from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding, Place
 from gossamer.ops.diagnosis.outages import LinkLosses
+from gossamer.ops.diagnosis.permanence import with_permanence
 from gossamer.ops.diagnosis.recovery.planner import with_recovery
 from gossamer.ops.diagnosis.recovery.unconfirmed_primary import possibly_hijacked, without_foreign_commands
 from gossamer.ops.diagnosis.registry import RULES
@@ -42,6 +43,7 @@ class Evaluator:
         findings = [self.dated(finding) for finding in findings]
         findings = [with_changed_settings(finding, self.window) for finding in findings]
         findings = with_recovery(findings, sample, self.window.evidence.passwordless, self.link_losses.times)
+        findings = with_permanence(findings, self.window)
         self.since = {(finding.kind, finding.place): finding.since for finding in findings}
         self.window.findings = causes_first(findings)
         return list(self.window.findings)
@@ -57,7 +59,7 @@ class Evaluator:
         systems = {risk.place.system for risk in risks}
         suspects = {system: possibly_hijacked(system, sample, passwordless) for system in systems}
         risks = [without_foreign_commands(risk, suspects[risk.place.system]) for risk in risks]
-        return sorted(risks, key=lambda risk: SEVERITIES.index(risk.severity))
+        return sorted(with_permanence(risks, self.window), key=lambda risk: SEVERITIES.index(risk.severity))
 
     def run(self, rules: Iterable[Rule]) -> list[Finding]:
         """Run these rules, and return their findings. Each is added to the window at once, for the later rules."""

@@ -13,21 +13,16 @@ from gossamer.ops.common.commands import file_command
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.config_commands import ALLOW_UNSAVED, config_set_command
+from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import Finding, Kind, Place
 from gossamer.ops.diagnosis.rule import SystemCheck, SystemRule, system_rule
 from gossamer.ops.diagnosis.server_view import Server
-from gossamer.ops.diagnosis.steps import KEEP, Step
+from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 
 USE_DOCTOR_USER: Final = Step("Use the user that this command prints", file_command("acl doctor"))
-KEEP_UNSAVED: Final = Step(
-    "Put the setting on the command line of each server without a configuration file, for its next start",
-    Task("edit-command-line"),
-    phase=KEEP,
-)
 
 
 def system_risk(*, rank: int) -> Callable[[SystemCheck], SystemRule]:
@@ -82,8 +77,6 @@ def setting_steps(
     steps = [Step(text, command, is_alternative=is_alternative, condition=condition)]
     if alternative:
         steps.append(alternative)
-    if ALLOW_UNSAVED in command.arguments:
-        steps.append(KEEP_UNSAVED)
     return steps
 
 

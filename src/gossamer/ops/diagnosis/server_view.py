@@ -9,10 +9,10 @@ from typing import Final
 
 from gossamer.ops.common.commands import Command, cli_command
 from gossamer.ops.common.reports import Info
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Change, Condition
 from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import Finding, Kind, Place
-from gossamer.ops.diagnosis.steps import KEEP, REPAIR, Step
+from gossamer.ops.diagnosis.steps import REPAIR, Step
 from gossamer.ops.diagnosis.window import Window, part_of
 from gossamer.ops.sampling.client_list import Clients, clients_of
 from gossamer.ops.sampling.probes import is_inspection
@@ -145,7 +145,7 @@ class Server:
         is_alternative: bool = False,
         condition: Condition | None = None,
     ) -> tuple[Step, ...]:
-        """The steps that change a setting, and save it if there is a file for that.
+        """The steps that change a setting.
 
         `gossamer config set` changes all servers. That could lower another's limit, and fails if one does not answer.
         """
@@ -162,15 +162,11 @@ class Server:
             steps.append(
                 Step(
                     f"Set {name} with another user, CONFIG's new name, or the provider's console",
-                    Task("set-without-config", self.node.address),
+                    Change("set-without-config", self.node.address, (name,)),
                     phase=phase,
                     is_alternative=True,
                     condition=Condition("config-refused", "If the server refuses CONFIG again"),
                 )
-            )
-        if has_file and not changes_all:
-            steps.append(
-                Step("Keep the settings for the next start", self.cli("CONFIG", "REWRITE"), phase=KEEP)
             )
         return tuple(steps)
 

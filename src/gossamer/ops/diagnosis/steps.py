@@ -18,7 +18,7 @@ PROMOTE: Final = 1  # gives a shard a primary
 REPAIR: Final = 2
 REJOIN: Final = 3  # brings the other servers and the saved keys back
 PREVENT: Final = 4  # keeps the incident from returning
-KEEP: Final = 5  # writes the changed settings to the configuration files
+KEEP: Final = 5  # saves the changed settings and users: see permanence.py
 
 
 @dataclass(frozen=True)

@@ -12,10 +12,10 @@ from gossamer.ops.common.errors import NO_CONTACT, ErrorCause
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import TargetError, parse_address
 from gossamer.ops.diagnosis import groups
-from gossamer.ops.diagnosis.actions import Condition, EditConfiguration
+from gossamer.ops.diagnosis.actions import Condition
 from gossamer.ops.diagnosis.finding import Place
 from gossamer.ops.diagnosis.server_view import Server, of_application
-from gossamer.ops.diagnosis.steps import PREVENT, Step
+from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window, part_of
 from gossamer.ops.sampling.cluster_views import ClusterView, cluster_view
 from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, NodeSample, SystemSample
@@ -59,6 +59,16 @@ class SystemWindow:
     def place(self, *addresses: str) -> Place:
         """The place of a finding at these servers; without any, the whole system."""
         return Place(self.name, addresses)
+
+    def other_systems(self, *topologies: str) -> list[SystemWindow]:
+        """The systems of these topologies that the user's other targets have led to."""
+        others = (each for each in self.window.latest.systems if each.name != self.name)
+        return [SystemWindow(self.window, each) for each in others if each.kind in topologies]
+
+    def named_primaries(self) -> list[NodeSample]:
+        """The primaries that the user has named beside this system, and that no other manages."""
+        servers = (node for other in self.other_systems("single", "replication") for node in other.servers)
+        return [node for node in servers if node.role == PRIMARY and not node.status.quorum.is_self_electing]
 
     def answering(self, address: object) -> NodeSample | None:
         """The server at this address, if it answers."""
@@ -189,11 +199,3 @@ def request_steps(
         Step(f"{text} on {address}", cli_command(address, *request), condition=condition)
         for address in addresses
     )
-
-
-def configuration_file_steps(node: NodeSample) -> tuple[Step, ...]:
-    """The step that keeps a changed setting for the next start; none if the server has no configuration file."""
-    if not node.info.get("config_file"):
-        return ()
-    text = f"Make that change in the configuration files of {node.address} too"
-    return (Step(text, EditConfiguration(node.address), phase=PREVENT),)

@@ -6,12 +6,13 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.common.commands import cli_command, tool_command
+from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.errors import NO_LISTENER
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AwaitFailover, Condition, RunDoctor, Stop
 from gossamer.ops.diagnosis.best_copy import (
     is_member,
+    lacks_most_keys,
     may_have_keys,
     replicas_of,
     successor_among,
@@ -111,7 +112,7 @@ def replacement_steps(
         for each in situation.servers_of_other_targets()
         if each.role == PRIMARY and each.status.promoted_from
     ]
-    steps = other_primary_steps(best, rivals) if situation.topology == "replication" else []
+    steps = other_primary_steps(situation, best, rivals) if situation.topology == "replication" else []
     if possibly_running([primary]):  # with or without its data
         steps += [*save_steps(best), stop_step(primary)]
     else:
@@ -140,7 +141,9 @@ def replacement_steps(
     return steps
 
 
-def other_primary_steps(replica: NodeSample, rivals: Sequence[NodeSample]) -> list[Step]:
+def other_primary_steps(
+    situation: Situation, replica: NodeSample, rivals: Sequence[NodeSample]
+) -> list[Step]:
     """Relink a replica instead of promoting it, if it only names the wrong address."""
     steps = []
     for rival in filter(was_replica, rivals):
@@ -148,14 +151,21 @@ def other_primary_steps(replica: NodeSample, rivals: Sequence[NodeSample]) -> li
         steps += conditional_steps(
             condition, [*save_steps(replica), *relink_steps(replica, rival), LEAVE_PLAN], PROMOTE
         )
-    if was_never_linked(replica):
-        correction = Step(
-            f"Point {replica.address} at that address",
-            cli_command(replica.address, "REPLICAOF", "HOST", "PORT"),
-            loses="the writes that only the saved file has",
+    if not was_never_linked(replica):
+        return steps
+    named = [each for each in situation.servers_of_other_targets() if each.role == PRIMARY]
+    for primary in (each for each in named if each not in rivals or not was_replica(each)):
+        if not lacks_most_keys(primary, replica):
+            moved = Condition(
+                "primary-moved", f"If the primary has moved to {primary.address}", (primary.address,)
+            )
+            relink = [*save_steps(replica), *relink_steps(replica, primary), LEAVE_PLAN]
+            steps += conditional_steps(moved, relink, PROMOTE)
+    if not named:
+        moved = Condition("primary-moved", "If the primary runs at another address")
+        steps.append(
+            Step("Run the doctor again with that address too", RunDoctor(), phase=PROMOTE, condition=moved)
         )
-        condition = Condition("primary-moved", "If the primary runs at another address")
-        steps += conditional_steps(condition, [*save_steps(replica), correction, LEAVE_PLAN], PROMOTE)
     return steps
 
 

@@ -16,7 +16,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
 )
 from gossamer.ops.diagnosis.rules.departed_nodes import has_left
 from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, configuration_file_steps
+from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -69,10 +69,7 @@ def growth_steps(system: SystemWindow, members: Membership) -> list[Step]:
 
 def enable_quorum_steps(replica: NodeSample) -> list[Step]:
     command = cli_command(replica.address, "CONFIG", "SET", "appendonly", "yes", "durability", "quorum")
-    return [
-        Step(f"Let {replica.address} take part in the quorum", command),
-        *configuration_file_steps(replica),
-    ]
+    return [Step(f"Let {replica.address} take part in the quorum", command)]
 
 
 def is_absent_member(system: SystemWindow, node: NodeSample) -> bool:

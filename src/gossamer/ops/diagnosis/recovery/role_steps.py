@@ -196,15 +196,10 @@ def unshared_writes(holder: NodeSample, primary: NodeSample) -> str:
 
 
 def relink_steps(node: NodeSample, primary: NodeSample) -> tuple[Step, ...]:
-    """Make a running server a replica, also for its next start."""
+    """Make a running server a replica."""
     command = cli_command(node.address, "REPLICAOF", *host_and_port(primary.address))
-    step = Step(
-        f"Make {node.address} a replica of {primary.address}", command, unshared_writes(node, primary), REJOIN
-    )
-    if not node.info.get("config_file"):
-        return (step,)
-    rewrite = cli_command(node.address, "CONFIG", "REWRITE")
-    return step, Step("Keep that role for the next start", rewrite, phase=REJOIN)
+    text = f"Make {node.address} a replica of {primary.address}"
+    return (Step(text, command, unshared_writes(node, primary), REJOIN),)
 
 
 def demotion_steps(others: Sequence[NodeSample], kept: NodeSample) -> tuple[Step, ...]:

@@ -10,8 +10,9 @@ from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.link_limits import BUFFER, OVERFLOWS, allows_disk, replica_limits_in
+from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
-from gossamer.ops.diagnosis.server_log import FILES, REPLICATION_LINK, log_name, logged_error
+from gossamer.ops.diagnosis.server_log import FILES, REPLICATION_LINK, closed_clients, log_name, logged_error
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import request_steps
@@ -39,12 +40,22 @@ def sync_loop_remedy(replica: Server, upstream: NodeSample) -> tuple[str, list[S
         return cause, [Step("Send the snapshot without the disk", diskless)]
     if overflows and keeps_backlog_on_disk(upstream):
         return disk_backlog_remedy(upstream)
-    if overflows or (OVERFLOWS not in upstream.fields and not short):
+    if overflows or has_logged_overflow(Server(replica.window, upstream)):
         return output_buffer_remedy(upstream)
     if short:
         cause = f"repl-timeout is only {timeouts[short[0]]} s on {short[0]}."
         return cause, list(request_steps(short, "Raise the timeout", "CONFIG", "SET", "repl-timeout", 300))
-    return logged_remedy(replica)
+    cause, steps = logged_remedy(replica)
+    if not cause and OVERFLOWS not in upstream.fields:  # before Redis 7.2, only the log shows an overflow
+        text = (
+            f"Check whether the log of {upstream.address} has a replica closed for its output buffer limits"
+        )
+        steps.insert(0, Step(text, Task("read-log", upstream.address)))
+    return cause, steps
+
+
+def has_logged_overflow(primary: Server) -> bool:
+    return any(each.limit_class == "slave" for each in closed_clients(primary, kinds.OUTPUT_LIMIT))
 
 
 def logged_remedy(replica: Server) -> tuple[str, list[Step]]:
@@ -67,7 +78,7 @@ def output_buffer_remedy(primary: NodeSample) -> tuple[str, list[Step]]:
         connections = number_of(overflows, "connection at its", "connections at their")
         cause = f"The primary has closed {connections} client-output-buffer-limit"
     else:
-        cause = "The usual cause is the client-output-buffer-limit"
+        cause = "The primary has logged that it closes a replica at the client-output-buffer-limit"
     cause += f", which is {size_text(limit)} for replicas." if limit else "."
     command = cli_command(
         primary.address, "CONFIG", "SET", "client-output-buffer-limit", f"replica {wanted_mb}mb 0 0"

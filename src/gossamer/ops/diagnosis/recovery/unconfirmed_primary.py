@@ -13,7 +13,7 @@ from dataclasses import replace
 from gossamer.ops.common.commands import Command, cli_command, restore_command
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
-from gossamer.ops.diagnosis.best_copy import is_member, was_never_linked
+from gossamer.ops.diagnosis.best_copy import is_member, was_never_linked, was_replica
 from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.recovery.role_steps import LEAVE_PLAN, conditional_steps
@@ -80,10 +80,17 @@ def foreign_condition(replica: NodeSample) -> Condition:
     return Condition("foreign-primary", f"If {primary} is not your server", (primary,))
 
 
+def has_synchronized(replica: NodeSample) -> bool:
+    """Gossamer does not report that it was never linked, so its count of the received bytes has to tell."""
+    if replica.status.is_linked or "gossamer_version" not in replica.fields:
+        return not was_never_linked(replica)
+    return was_replica(replica)
+
+
 def release_steps(replica: NodeSample, is_passwordless: bool) -> list[Step]:
     """Take a server back from a stranger, and restore the data that the stranger's has replaced."""
     address, foreign = replica.address, foreign_condition(replica)
-    has_lost_data = not was_never_linked(replica)
+    has_lost_data = has_synchronized(replica)
     text = f"Make {address} a primary again"
     if has_lost_data:
         text += " (the stranger's data has replaced its own)"
@@ -94,9 +101,8 @@ def release_steps(replica: NodeSample, is_passwordless: bool) -> list[Step]:
     steps = conditional_steps(foreign, own, VERIFY)
     if has_lost_data:
         restore = Step(
-            f"Restore it into {address}",
-            restore_command("BACKUP", address, "--exact", "--ttl", "keep"),
-            loses="all writes since that backup",
+            f"Add the keys that {address} lacks, which leaves any that the stranger has put there",
+            restore_command("BACKUP", address, "--keys", "*", "--ttl", "keep"),
             phase=VERIFY,
             condition=Condition("has-backup", f"{foreign.text} and you have a backup", (address,)),
         )

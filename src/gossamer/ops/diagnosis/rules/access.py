@@ -9,7 +9,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import Secret
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.rules.sites import refuses_writes_as_standby, standby_writes_finding
@@ -135,8 +135,8 @@ def admitting_step(server: Server, denial: Denial) -> Step:
             condition=Condition("own-clients", "If they are yours"),
         )
     return Step(
-        "Create it on all servers and in their files",
-        Task("create-user", server.node.address),
+        "Create it with ACL SETUSER",
+        Change("create-user", server.node.address, (USERS,)),
         is_alternative=True,
         condition=Condition("lost-user", "If a restart or a failover has lost the user"),
     )
@@ -156,7 +156,7 @@ def counted_logins(server: Server) -> Iterator[Finding]:
             "clients send a password, but the server has none."
         )
         steps = [
-            Step("Set requirepass again", Task("set-password", server.node.address)),
+            Step("Set requirepass again", Change("set-password", server.node.address, ("requirepass",))),
             Step(
                 "Take the password out of the clients' settings",
                 Task("remove-client-password"),

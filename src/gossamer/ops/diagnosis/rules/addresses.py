@@ -14,7 +14,7 @@ from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, K
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
 from gossamer.ops.diagnosis.server_view import Server
-from gossamer.ops.diagnosis.steps import PREVENT, SAVE, VERIFY, Step
+from gossamer.ops.diagnosis.steps import SAVE, VERIFY, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed
 from gossamer.ops.sampling.samples import DEAD, MISADDRESSED, PRIMARY, UNKNOWN, NodeSample
 
@@ -27,9 +27,6 @@ ANNOUNCED: Final = Kind(
 
 CONSEQUENCES: Final = (kinds.CLUSTER_DOWN, kinds.REDIRECTS)
 RUN_WITH_ALL_ADDRESSES: Final = "Run the doctor again with the present addresses of all nodes"
-KEEP_SETTINGS: Final = Step(
-    "Put these settings into each node's configuration", Task("keep-settings"), phase=PREVENT
-)
 
 
 def is_loopback(host: str) -> bool:
@@ -93,7 +90,7 @@ def announced_node_finding(system: SystemWindow, node: NodeSample) -> Finding:
         cause, steps = announcement_errors(address, seed)
     else:
         cause = ", so its announced address is wrong for this network, or its client port is blocked"
-        text = f"Correct cluster-announce-ip or cluster-announce-port on {address}, or open its client port"
+        text = f"Check the cluster-announce-ip and cluster-announce-port of {address}, and its firewall"
         steps = [Step(text, Task("correct-address", address))]
     return Finding(
         CRITICAL if node.slots else WARNING,
@@ -131,7 +128,7 @@ def announcement_errors(announced: str, reached: str) -> tuple[str, list[Step]]:
         clauses += f", and its cluster-announce-port is not {reached_port}"
         command = cli_command(reached, "CONFIG", "SET", "cluster-announce-port", reached_port)
         steps.append(Step("Announce the port that the clients and the other nodes reach", command))
-    return clauses, [*steps, KEEP_SETTINGS]
+    return clauses, steps
 
 
 def announce_ip_step(seed: str) -> Step:
@@ -250,7 +247,7 @@ def own_endpoints(system: SystemWindow) -> Iterator[Finding]:
                 ANNOUNCED,
                 'The cluster sends clients to the host "?"',
                 "cluster-preferred-endpoint-type is hostname, but this node has no cluster-announce-hostname.",
-                [Step("Announce its name", command), KEEP_SETTINGS],
+                [Step("Announce its name", command)],
                 leads_to=CONSEQUENCES,
                 variant="no-hostname",
             )
@@ -261,6 +258,6 @@ def own_endpoints(system: SystemWindow) -> Iterator[Finding]:
                 ANNOUNCED,
                 "A node lists itself at another address",
                 f"It sends its clients to {view.own_address}, but the other nodes know it as {node.address}.",
-                (announce_ip_step(node.address), KEEP_SETTINGS),
+                [announce_ip_step(node.address)],
                 variant="own-address",
             )

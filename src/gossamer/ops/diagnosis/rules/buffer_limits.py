@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Kind
 from gossamer.ops.diagnosis.recovery.sync_steps import disk_backlog_remedy, keeps_backlog_on_disk
 from gossamer.ops.diagnosis.rule import server_rule
@@ -168,7 +168,7 @@ def limit_steps(server: Server, limit: BufferLimit, raised: str, may_raise: bool
         return list(server.config_set(limit.setting, raised, text, condition=has_room))
     steps = [Step(limit.advice, Task("fix-client"))]
     if may_raise:
-        task = Task("raise-buffer-limit", server.node.address)
+        task = Change("raise-buffer-limit", server.node.address, (limit.setting,))
         steps.append(Step(text, task, is_alternative=True, condition=has_room))
     return steps
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
@@ -50,7 +50,7 @@ SHORT_TIMEOUT_S: Final = 15
 POOL_TIMEOUT_S: Final = 60  # pools usually check or close their idle connections within this time
 KILLS: Final = 3
 PROTECTED_STEPS: Final = (
-    Step("On its host, set requirepass", Task("set-password")),
+    Step("On its host, set requirepass", Change("set-password", directives=("requirepass",))),
     Step("Give the clients that password", Task("fix-client-login")),
 )
 
@@ -114,7 +114,14 @@ def protected_mode_finding(server: Server) -> Finding:
     if "gossamer_version" in server.node.info:
         why += " Its log says if it lacks file descriptors instead."
     title = "The server refuses all clients on other hosts"
-    return server.finding(CRITICAL, PROTECTED_MODE, title, why, PROTECTED_STEPS)
+    # A new password shuts out the clients that work now.
+    is_protected = (
+        server.settings.get("protected-mode") == "yes" and server.settings.get("requirepass") == "(not set)"
+    )
+    look = Step(
+        "Check its protected-mode, and the error that the refused clients get", Task("check-settings")
+    )
+    return server.finding(CRITICAL, PROTECTED_MODE, title, why, PROTECTED_STEPS if is_protected else [look])
 
 
 def leaked_connections(server: Server) -> Iterator[Finding]:

@@ -10,12 +10,14 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import AssignSlots, Condition, Task
+from gossamer.ops.diagnosis.actions import AssignSlots, Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import save_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import (
+    forget_ghosts_steps,
+    ghost_count,
     has_left,
     lone_node_finding,
     lost_identity_finding,
@@ -91,7 +93,7 @@ def uncovered_slots(system: SystemWindow) -> Iterator[Finding]:
         yield uncovered_finding(system, why, steps)
     elif lost_owners(system):
         yield lost_identity_finding(system)
-    elif is_alone and any(node.info.known_key_count() for node in system.servers):
+    elif is_alone and system.servers:
         yield lone_node_finding(system, system.servers[0])
     else:
         yield unassigned_slots_finding(system)
@@ -104,22 +106,33 @@ def keeps_meeting(system: SystemWindow, address: str) -> bool:
 
 
 def unassigned_slots_finding(system: SystemWindow) -> Finding:
+    """`cluster fix` gives the slots to these nodes, so they must be a whole cluster, and no part of another."""
     why = "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well."
-    if len(system.nodes) == 1:
-        why += " This node knows no other: "
-        if system.sample.uncovered_slots == SLOTS:
-            why += "the cluster was never created, or the node was reset or has lost its nodes.conf."
-        else:
-            why += "it has not met them, as happens if the bus ports are closed."
     seed = next((node.address for node in system.servers), system.name)
-    step = Step(
-        "Assign the slots",
-        tool_command("cluster fix", seed),
-        "their keys that no node of the cluster has",
-        condition=Condition(
-            "all-nodes-met", "Unless they are for nodes that CLUSTER MEET has yet to introduce"
-        ),
-    )
+    rivals = [
+        other.servers[0].address
+        for other in system.other_systems("cluster")
+        if other.sample.uncovered_slots and any(node.slots for node in other.servers)
+    ]
+    step = Step("Check which nodes it lacks", tool_command("cluster check", seed))
+    if system.sample.uncovered_slots == SLOTS:
+        why += (
+            " No node has a slot: the cluster was never created, or these nodes have lost their nodes.conf."
+        )
+    elif rivals:
+        why += f" {listed(rivals)} has some slots too, and is no member of this cluster."
+    elif any(view.is_meeting for view in system.cluster_views.values()):
+        why += " A CLUSTER MEET is under way, and the new node may have them."
+        step = Step("Run the doctor again once that has ended", RunDoctor())
+    else:
+        step = Step(
+            "Assign the slots",
+            tool_command("cluster fix", seed),
+            "their keys that no node of the cluster has",
+            condition=Condition(
+                "all-nodes-met", "Unless they are for nodes that CLUSTER MEET has yet to introduce"
+            ),
+        )
     return uncovered_finding(system, why + system.errors_sentence(system.servers, CLUSTERDOWN), [step])
 
 
@@ -233,8 +246,8 @@ def blocked_bus_finding(system: SystemWindow, address: str, waits: BusWaits) -> 
                 Task("open-firewall", address),
             ),
             Step(
-                "Correct cluster-announce-ip, cluster-announce-bus-port or tls-cluster",
-                Task("correct-address"),
+                "Check cluster-announce-ip, cluster-announce-bus-port and tls-cluster",
+                Task("check-settings"),
                 condition=Condition("ports-open", "If the bus ports are open"),
             ),
         ),
@@ -326,12 +339,9 @@ def disputed_slots_finding(system: SystemWindow, disputing: Sequence[str]) -> Fi
 def ghost_nodes(system: SystemWindow) -> Iterator[Finding]:
     """Nodes that are known without an address, as after a replacement by an empty one."""
 
-    def surplus(node: NodeSample) -> float:
-        return max(0, (node.number("cluster_known_nodes") or 0) - len(system.nodes))
-
     if lost_owners(system):  # their servers may still have the keys
         return
-    knowing = [node for node in system.servers if surplus(node) and system.lasts(node, surplus)]
+    knowing = [node for node in system.servers if system.lasts(node, lambda each: ghost_count(system, each))]
     if 2 * len(knowing) > len(system.servers):  # a new node does not learn of them
         seed = knowing[0]
         yield Finding(
@@ -339,11 +349,12 @@ def ghost_nodes(system: SystemWindow) -> Iterator[Finding]:
             GHOST_NODES,
             system.place(),
             "The cluster lists nodes that are gone",
-            f"{surplus(seed):.0f} of its nodes have no address, or do not answer their introduction. Some clients "
-            "keep trying to connect to them.",
-            steps=(
-                Step("Have all nodes forget them", tool_command("cluster forget", seed.address, "--dead")),
-            ),
+            f"{ghost_count(system, seed):.0f} of its nodes have no address, or do not answer their "
+            "introduction. A node that restarts without its nodes.conf leaves such an entry, and runs outside the "
+            "cluster until it is added again. "
+            "Some clients keep trying to connect to them.",
+            steps=forget_ghosts_steps(system)
+            or [Step("Run the doctor again once all nodes answer", RunDoctor())],
         )
 
 

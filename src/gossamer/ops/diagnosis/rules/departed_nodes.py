@@ -156,23 +156,63 @@ def lost_identity_finding(system: SystemWindow) -> Finding:
 
 
 def lone_node_finding(system: SystemWindow, node: NodeSample) -> Finding:
-    """The finding for a node that has keys, but knows no other node."""
-    steps = (
-        *save_steps(node),
-        Step(
-            "Run the doctor on another node of its cluster, for the steps that let this one join again",
-            RunDoctor(),
-        ),
-        Step(
-            "Give it all slots",
-            tool_command("cluster fix", node.address),
-            "its keys or those of the other nodes if it ever meets a cluster",
-            is_alternative=True,
-            condition=Condition("only-node", "If it is meant to be the only node", (node.address,)),
-        ),
+    """The finding for a node that knows no other.
+
+    It cannot tell whether it belongs to a cluster. With all slots it would be a second one, so no step assigns any.
+    """
+    if may_have_keys(node):
+        why = "This node has keys, but knows no other node, as after the loss of its nodes.conf."
+        text = "Run the doctor on another node of its cluster, for the steps that let this one join again"
+        return uncovered_finding(system, why, [*save_steps(node), Step(text, RunDoctor())])
+    if node.slots:
+        why = "This node has some slots, but has met no other node, as happens if the bus ports are closed."
+        text = "Check that CLUSTER MEET was sent, and that the bus ports are open"
+        return uncovered_finding(system, why, [Step(text, Task("check-network", node.address))])
+    why = (
+        "This node is empty and knows no other: it has lost its nodes.conf or was reset, or `gossamer cluster "
+        "create` has not run yet."
     )
-    why = "This node has keys, but knows no other node, as after the loss of its nodes.conf."
-    return uncovered_finding(system, why, steps)
+    clusters = [each for each in system.other_systems("cluster") if any(peer.slots for peer in each.servers)]
+    if len(clusters) != 1:
+        text = "Run the doctor again with this address and one of its cluster, for the command that adds it"
+        return uncovered_finding(system, why, [Step(text, RunDoctor())])
+    [cluster] = clusters
+    seed = cluster.servers[0]
+    if ghost_count(cluster, seed):
+        why += f" The cluster of {seed.address} lists a node without an address, as such a restart leaves it."
+    return uncovered_finding(system, why, joining_steps(node, cluster))
+
+
+def joining_steps(empty: NodeSample, cluster: SystemWindow) -> list[Step]:
+    """The steps that add an empty node to a cluster. `cluster add-node` needs one that is whole."""
+    seed = cluster.servers[0].address
+    if cluster.sample.uncovered_slots or not is_complete(cluster):
+        return [Step(f"Repair the cluster of {seed} first, and run the doctor again", RunDoctor())]
+    belongs = Condition("still-member", f"If it belongs to the cluster of {seed}", (empty.address,))
+    command = tool_command("cluster add-node", empty.address, seed, "--replica")
+    return [Step("Add it as a replica", command, condition=belongs), *forget_ghosts_steps(cluster)]
+
+
+def is_complete(system: SystemWindow) -> bool:
+    return all(node.fields for node in system.nodes.values())
+
+
+def ghost_count(system: SystemWindow, node: NodeSample) -> float:
+    """How many of the nodes that this one knows have no address."""
+    return max(0, (node.number("cluster_known_nodes") or 0) - len(system.nodes))
+
+
+def forget_ghosts_steps(system: SystemWindow) -> list[Step]:
+    """None while a node is down, because the command would forget that one too."""
+    seed = next((node.address for node in system.servers if ghost_count(system, node)), None)
+    if seed is None or not is_complete(system):
+        return []
+    return [
+        Step(
+            "Have the cluster forget its nodes without an address",
+            tool_command("cluster forget", seed, "--dead"),
+        )
+    ]
 
 
 def remove_node_steps(

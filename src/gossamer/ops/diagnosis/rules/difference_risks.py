@@ -9,7 +9,7 @@ from gossamer.ops.admin.config import differences
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.memory_sizes import VALUE_COMPRESSION, compresses, expanded_data_bytes, lack_of_room
-from gossamer.ops.diagnosis.actions import Condition, Task, Upgrade
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition, Task, Upgrade
 from gossamer.ops.diagnosis.best_copy import RESTART_RISK
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.risks import (
@@ -20,7 +20,7 @@ from gossamer.ops.diagnosis.risks import (
     system_risk,
 )
 from gossamer.ops.diagnosis.rules.server_risks import NO_CONFIG
-from gossamer.ops.diagnosis.steps import KEEP, Step
+from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample, version_of
 
@@ -60,10 +60,7 @@ def differing_users(system: SystemWindow) -> Iterator[Finding]:
         system.place(),
         f"These ACL users differ between the servers: {names}",
         "Users are not replicated: after a failover, a client may be refused or have other rights.",
-        steps=[
-            Step("Run the same ACL SETUSER on every server", Task("edit-users")),
-            Step("Keep the users with ACL SAVE or CONFIG REWRITE", Task("save-users"), phase=KEEP),
-        ],
+        steps=[Step("Run the same ACL SETUSER on every server", Change("edit-users", directives=(USERS,)))],
         variant=names,
     )
 

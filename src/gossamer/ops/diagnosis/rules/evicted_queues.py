@@ -76,8 +76,11 @@ def may_have_evicted_lately(server: Server) -> bool:
 
 def policy_steps(server: Server, policy: str) -> list[Step]:
     text = "Evict only keys with a TTL, so that a full server without such keys refuses writes"
+    # Without a worker, only the application's owner knows what the lists are for.
+    are_queues = None if successes(server.node, TAKES) else Condition("are-queues", "If these are queues")
+    volatile = policy.replace("allkeys", "volatile")
     return [
-        *server.config_set("maxmemory-policy", policy.replace("allkeys", "volatile"), text, phase=SAVE),
+        *server.config_set("maxmemory-policy", volatile, text, phase=SAVE, condition=are_queues),
         Step(
             "Give the cached keys a TTL, or another server",
             Task("separate-cache"),

@@ -82,7 +82,7 @@ def memory(server: Server) -> Iterator[Finding]:
         f"{size_text(used)} of {size_text(limit)} are in use ({used * 100 / limit:.0f} %).",
         pressure.why,
     ]
-    steps = server.config_set("maxmemory", proposed_limit(server), "Raise maxmemory", condition=HOST_HAS_ROOM)
+    steps = room_steps(server)
     if limit <= server.number("used_memory_startup"):
         sentences.append("maxmemory is less than an empty server needs; a number without a unit means bytes.")
     elif user:
@@ -176,15 +176,24 @@ def limit_remarks(server: Server, severity: str) -> Iterator[str]:
         yield "Writes alone rarely exceed the limit so far: CONFIG SET may have lowered it."
 
 
-def proposed_limit(server: Server) -> str:
+def room_steps(server: Server) -> tuple[Step, ...]:
+    """A server reports the memory of its host, but not a container's limit, nor what other programs need."""
+    limit = proposed_limit(server)
+    if limit >= (server.number("total_system_memory") or math.inf):
+        return (Step("Add memory to the host, which has no room for a higher maxmemory", Task("add-memory")),)
+    value = limit if limit % MB else f"{limit // MB}mb"
+    return server.config_set("maxmemory", value, "Raise maxmemory", condition=HOST_HAS_ROOM)
+
+
+def proposed_limit(server: Server) -> int:
     """A value for maxmemory that has room. It rises in large steps, so that it does not change with each sample."""
     needed = counted_bytes(server.node) / NEAR_SHARE + MB
     if (other := server.larger_value("maxmemory")) > needed:
-        return str(other) if other % MB else f"{other // MB}mb"
+        return other
     proposed = max(server.number("maxmemory"), 4 * MB) * ROOM
     while proposed < needed:
         proposed *= ROOM
-    return f"{math.ceil(proposed / MB)}mb"
+    return math.ceil(proposed / MB) * MB
 
 
 @server_rule(rank=310)
@@ -194,20 +203,17 @@ def script_cache(server: Server) -> Iterator[Finding]:
     is_large = used >= (server.number("maxmemory") * SCRIPTS_SHARE or LARGE_BYTES) and used >= MB
     if not (is_large or (count >= MANY_SCRIPTS and new >= NEW_SCRIPTS)):
         return
+    flush = Step(
+        "Empty the cache", server.cli("SCRIPT", "FLUSH"), "the cached scripts, until clients load them again"
+    )
+    repair = Step("Pass values as KEYS and ARGV", Task("change-client"), phase=PREVENT)
     yield server.finding(
         WARNING,
         SCRIPT_CACHE,
         "Scripts fill the memory" if is_large else "Clients send ever new scripts",
         f"{number_of(count, 'cached script takes', 'cached scripts take')} {size_text(used)}; "
         f"{number_of(new, 'was', 'were')} added {server.span}. Probably values are written into the scripts' text.",
-        [
-            Step(
-                "Empty the cache",
-                server.cli("SCRIPT", "FLUSH"),
-                "the cached scripts, until clients load them again",
-            ),
-            Step("Pass values as KEYS and ARGV", Task("change-client"), phase=PREVENT),
-        ],
+        [flush, repair] if is_large else [repair],
         who=server.senders(name for name in ("eval", "script|load") if name in server.calls),
         leads_to=[kinds.MEMORY],
         variant="large" if is_large else "growing",

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from gossamer.ops.diagnosis.actions import Condition
+from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.changed_settings import is_shortened
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server
+from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.event_channels import EVENT_CHANNELS
 
 SETTING: Final = "notify-keyspace-events"
@@ -45,17 +46,21 @@ def notifications(server: Server) -> Iterator[Finding]:
     if silent := [each for each in EVENT_CHANNELS.result(server.node) or [] if missing_flags(each, flags)]:
         severity, why = WARNING, f"Clients have subscribed to {silent[0]}"
         added = "".join(sorted({flag for each in silent for flag in missing_flags(each, flags)}))
+        needed = Condition("events-needed", "If they need these events")
+        steps = server.config_set(SETTING, flags + added, "Enable them", condition=needed)
     elif has_silent_patterns(server, flags):
         severity, why = NOTICE, "Clients have subscribed to patterns, and no client has ever published here"
-        added = "KEA"
+        text = (
+            "Check in these clients whether the patterns begin with __key, which the server does not report"
+        )
+        steps = (Step(text, Task("check-clients")),)
     else:
         return
-    needed = Condition("events-needed", "If they need these events")
     yield server.finding(
         severity,
         NOTIFICATIONS_OFF,
         "Keyspace notifications are off",
         f"{why}, but {SETTING} is {flags or 'empty'}.{server.difference(SETTING)}",
-        server.config_set(SETTING, flags + added, "Enable them", condition=needed),
+        steps,
         who="; ".join(each.label for each in server.clients.subscribers),
     )

@@ -87,7 +87,10 @@ def tampered(server: Server) -> Iterator[Finding]:
             [
                 CLOSE_PORT,
                 Step("Examine its host for an attacker's programs", Task("examine-host", address)),
-                Step("Restore its dir and dbfilename", Task("restore-snapshot-path", address)),
+                Step(
+                    "Restore its dir and dbfilename, also in its configuration file",
+                    Task("restore-snapshot-path", address),
+                ),
             ],
             leads_to=[kinds.PERSISTENCE],
         )

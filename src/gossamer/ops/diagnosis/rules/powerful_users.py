@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.base.peers import restricts_hellos
 from gossamer.ops.diagnosis.acl_users import restricted_users
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.risks import reported_settings
 from gossamer.ops.diagnosis.rule import sample_rule
@@ -53,7 +53,7 @@ def may_have_sentinels(node: NodeSample) -> bool:
 def announcing_user(node: NodeSample, name: str, severity: str) -> Finding:
     step = Step(
         f"Send `ACL SETUSER {name} -replconf +replconf|ack`",
-        Task("edit-users"),
+        Change("edit-users", directives=(USERS,)),
         condition=Condition("no-replication-user", "Unless replicas log in with it"),
     )
     return Finding(
@@ -69,7 +69,8 @@ def announcing_user(node: NodeSample, name: str, severity: str) -> Finding:
 
 def publishing_user(node: NodeSample, name: str, severity: str) -> Finding:
     step = Step(
-        f"Allow only its own channels: `ACL SETUSER {name} resetchannels &PREFIX*`", Task("edit-users")
+        f"Allow only its own channels: `ACL SETUSER {name} resetchannels &PREFIX*`",
+        Change("edit-users", directives=(USERS,)),
     )
     return Finding(
         severity,

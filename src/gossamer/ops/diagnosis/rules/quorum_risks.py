@@ -10,12 +10,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.commands import file_command, tool_command
+from gossamer.ops.common.commands import cli_command, file_command, tool_command
 from gossamer.ops.diagnosis.actions import (
     AddReplicas,
     Condition,
     CopyDirectory,
     DeleteFiles,
+    KeepChanges,
+    RunDoctor,
     Start,
     Stop,
     Task,
@@ -180,10 +182,10 @@ def nonmember_risks(system: SystemWindow, replica: NodeSample) -> Iterator[Findi
         )
     if replica.fields.get("cluster_enabled") == "1":
         is_promotable = reported_settings(system.window, replica).get("cluster-replica-no-failover") == "no"
-        setting = "cluster-replica-no-failover yes"
+        name, value = "cluster-replica-no-failover", "yes"
     else:
         is_promotable = bool(replica.status.priority_once_synced or replica.info.number("slave_priority"))
-        setting = "replica-priority 0"
+        name, value = "replica-priority", "0"
     if is_promotable:
         yield Finding(
             CRITICAL,
@@ -191,7 +193,7 @@ def nonmember_risks(system: SystemWindow, replica: NodeSample) -> Iterator[Findi
             Place.of(replica),
             "A replica that is no member can be promoted",
             "It may lack acknowledged writes, and the members would refuse to follow it.",
-            steps=[Step(f"Set `{setting}` on this server", Task("forbid-promotion"))],
+            steps=[Step("Forbid that", cli_command(replica.address, "CONFIG", "SET", name, value))],
         )
 
 
@@ -203,17 +205,15 @@ def member_risks(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
             Place.of(node),
             "durability quorum is not in the configuration file",
             "It was set by CONFIG SET only. After a restart this server is no member.",
-            steps=[
-                Step("Run CONFIG REWRITE", Task("rewrite-configuration")),
-                Step(
-                    "Add the directive to the server's command line",
-                    Task("edit-command-line"),
-                    is_alternative=True,
-                ),
-            ],
+            steps=[saving_step(node)],
         )
     if files := node.status.quorum.damaged_files:
-        all_online = Condition("members-online", "Once all members are online")
+        cleanup = Step(
+            "Run the doctor again once all members are online, before you delete these files", RunDoctor()
+        )
+        primary = system.primary_of(node)
+        if primary is not None and primary.status.quorum.is_serving and not primary.status.quorum.offline():
+            cleanup = Step("Delete these files", DeleteFiles(node.address, files))
         yield Finding(
             WARNING,
             QUORUM_DAMAGED,
@@ -223,7 +223,7 @@ def member_risks(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
             steps=[
                 Step("Check its disk", Task("check-disk", node.address)),
                 Step("Show the state of the members", tool_command("quorum status", node.address)),
-                Step("Delete these files", DeleteFiles(node.address, files), condition=all_online),
+                cleanup,
             ],
         )
     policy = node.info.get("maxmemory_policy")
@@ -238,6 +238,12 @@ def member_risks(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
                 system.window, system.name, "Refuse writes instead", "maxmemory-policy", "noeviction"
             ),
         )
+
+
+def saving_step(node: NodeSample) -> Step:
+    if node.info.get("config_file"):
+        return Step("Write it to that file", cli_command(node.address, "CONFIG", "REWRITE"))
+    return Step("Add it to the server's command line", KeepChanges((node.address,), ("durability",)))
 
 
 def membership_risks(primary: NodeSample) -> Iterator[Finding]:

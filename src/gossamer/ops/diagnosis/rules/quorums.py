@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.group_links import BrokenLink, broken_links, survives_failure
 from gossamer.ops.common.quorum_problems import ProblemCode
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import RunDoctor, Task
 from gossamer.ops.diagnosis.config_commands import config_set_command
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.quorum_completion import completion_steps
 from gossamer.ops.diagnosis.recovery.quorum_conflicts import group_conflict_steps, primary_conflict_steps
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.steps import REJOIN, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -159,11 +160,12 @@ class MemberCheck:
     def pending_finding(self) -> Finding:
         answering = [each for each in self.system.shards[self.node.shard] if each.fields]
         seed = min(answering, key=lambda each: each.address)
-        step = Step(
-            "Form the quorum",
-            config_set_command(self.system.window.latest, seed, "appendonly", "yes", "durability", "quorum"),
-            condition=Condition("two-replicas", "Once two replicas are attached"),
+        command = config_set_command(
+            self.system.window.latest, seed, "appendonly", "yes", "durability", "quorum"
         )
+        step = Step("Form the quorum", command)
+        if len(answering) < MEMBERS_MIN:
+            step = Step("Run the doctor again once two replicas are attached", RunDoctor(), phase=REJOIN)
         return self.finding(
             WARNING, QUORUM_PENDING, "A failover can still lose writes", self.status.problem, [step]
         )

@@ -8,7 +8,7 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, file_command
 from gossamer.ops.common.errors import ErrorCause
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, Finding, Place
 from gossamer.ops.diagnosis.recovery.unconfirmed_primary import is_unconfirmed_primary
 from gossamer.ops.diagnosis.rules.availability import BUSY_SCRIPT, LOGIN, RUN_DOCTOR_ON_REPLICA
@@ -106,7 +106,7 @@ def fewer_connections_steps(address: str, are_holders_known: bool) -> list[Step]
         Step(text, Task("restart-client", address)),
         Step(
             "Send CONFIG SET maxclients on a connection that is still open",
-            Task("raise-maxclients", address),
+            Change("raise-maxclients", address, ("maxclients",)),
             is_alternative=True,
         ),
     ]
@@ -132,7 +132,7 @@ def refused_login(node: NodeSample, window: Window) -> Finding:
         why += f" {other.address} accepts this login."
         step = Step(
             f"Add the users and passwords of {other.address} to those of {node.address}",
-            Task("copy-users", node.address),
+            Change("copy-users", node.address, (USERS,)),
         )
     else:
         why += " A token that expires needs password-command."

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
+from gossamer.ops.admin.replication_login import PRIMARY_PASSWORD, USER_PASSWORD
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.common.commands import Secret, cli_command
+from gossamer.ops.common.commands import Secret, cli_command, tool_command
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.common.link_limits import OVERFLOWS
 from gossamer.ops.diagnosis import kinds
@@ -20,7 +21,7 @@ from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.server_log import REPLICATION_LINK, log_name, logged_error
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import SAVE, Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, configuration_file_steps, listed
+from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.acl_log import denials
 from gossamer.ops.sampling.replication_settings import settings_of
@@ -50,8 +51,8 @@ DENIALS: Final = (
 )  # what refused logins lead to
 OVERFLOW_EFFECTS: Final = (kinds.OUTPUT_LIMIT, kinds.CLIENT_BUFFERS)
 HANDSHAKE: Final = ("replconf", "psync")
+REPLICA_RIGHTS: Final = ("+psync", "+replconf", "+ping")
 NO_LINK: Final = "The replica has no link to its primary"
-PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
 
 
 @dataclass(frozen=True)
@@ -277,7 +278,11 @@ def login_fault(
             return None
         why = f"It sends its {login}, but {upstream.address} has no password."
         return why, masterauth_steps(node, f"Remove the masterauth of {node.address}", "")
-    give_password = masterauth_steps(node, f"Give {node.address} the primary's password", PRIMARY_PASSWORD)
+    give_password = password_steps(node, user)
+    if is_wrong and user and any(each.user == user and not each.user_exists for each in denials(upstream)):
+        return f"{upstream.address} does not have its masteruser {user}.", [
+            replication_user_step(upstream.address, user)
+        ]
     if is_wrong:
         return f"{upstream.address} refuses logins, so its {login} is probably wrong.", give_password
     if not refused:
@@ -291,17 +296,34 @@ def login_fault(
 
 
 def masterauth_steps(node: NodeSample, text: str, value: str | Secret) -> list[Step]:
-    return [
-        Step(text, cli_command(node.address, "CONFIG", "SET", "masterauth", value)),
-        *configuration_file_steps(node),
-    ]
+    return [Step(text, cli_command(node.address, "CONFIG", "SET", "masterauth", value))]
+
+
+def password_steps(node: NodeSample, user: str | None) -> list[Step]:
+    """`user` is the server's masteruser; None if we may not read it."""
+    if user:
+        return masterauth_steps(node, f"Give {node.address} the password of its user {user}", USER_PASSWORD)
+    whose = "the primary's password" if user == "" else "the primary's password, or that of its masteruser"
+    return masterauth_steps(node, f"Give {node.address} {whose}", PRIMARY_PASSWORD)
+
+
+def replication_user_step(address: str, user: str) -> Step:
+    command = cli_command(
+        address, "ACL", "SETUSER", user, "on", replace(USER_PASSWORD, prefix=">"), *REPLICA_RIGHTS
+    )
+    return Step(f"Create the user {user} on {address}", command)
 
 
 def missing_rights(primary: NodeSample, user: str | None, refused: Sequence[str]) -> tuple[str, list[Step]]:
     """The cause and the repair if a replica's user lacks rights. `user` is None if we may not read `masteruser`."""
     why = f"{primary.address} denies {' and '.join(map(str.upper, refused))} to its user {user or '(masteruser)'}."
-    rights = cli_command(primary.address, "ACL", "SETUSER", user or "USER", "+psync", "+replconf", "+ping")
-    return why, [Step("Allow the commands of a replica", rights), *configuration_file_steps(primary)]
+    user = user or next((each.user for each in denials(primary) if each.denied in HANDSHAKE), "")
+    if not user:
+        return why, [
+            Step("Find the name of that user in the replica's configuration", Task("check-settings"))
+        ]
+    rights = cli_command(primary.address, "ACL", "SETUSER", user, *REPLICA_RIGHTS)
+    return why, [Step("Allow the commands of a replica", rights)]
 
 
 def unlisted_refused_login(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
@@ -313,19 +335,31 @@ def unlisted_refused_login(system: SystemWindow, primary: NodeSample) -> Iterato
     answers = (each for node in system.shards[primary.shard] for each in system.window.answers_of(node))
     if any(each.status.is_link_down for each in answers):
         return
-    examine = "Run the doctor on that replica before you repair its login, because it then drops its own data"
+    has_failed_login = system.calls(primary, "auth", part="failed_calls") > 0
+    logged = [
+        each
+        for each in denials(primary)
+        if each.denied in HANDSHAKE or (has_failed_login and each.reason == "auth")
+    ]
+    if has_failed_login or system.errors(primary, "NOPERM"):
+        cause = "its masterauth or masteruser is wrong or missing, or that user lacks +psync and +replconf."
+    else:
+        cause = "it sends no password, because its masterauth is not set. The primary does not record its address."
+    steps, which = [], f"each server whose replicaof names {primary.address}"
+    if logged:
+        steps, which = (
+            [Step("Find the replica's host", cli_command(primary.address, "ACL", "LOG"), phase=SAVE)],
+            "that replica",
+        )
+    examine = f"Run the doctor on {which} before you repair its login, because it then drops its own data"
     yield Finding(
         WARNING,
         kinds.MASTERAUTH,
         Place.of(primary),
         "A replica cannot log in to this primary",
-        "The primary keeps refusing a replica's handshake: its masterauth or masteruser is wrong or missing, "
-        "or that user lacks the rights +psync and +replconf.",
-        who=listed(each.client for each in denials(primary)[:1]),
-        steps=[
-            Step("Find the replica's host", cli_command(primary.address, "ACL", "LOG"), phase=SAVE),
-            Step(examine, RunDoctor(), phase=SAVE),
-        ],
+        f"The primary keeps refusing a replica's handshake: {cause}",
+        who=listed(each.client for each in logged[:1]),
+        steps=[*steps, Step(examine, RunDoctor(), phase=SAVE)],
         explains=LOGIN_ERRORS,
         leads_to=(*CONSEQUENCES, *DENIALS),
         variant="primary",
@@ -477,13 +511,18 @@ def divergence(node: NodeSample) -> Finding | None:
             f"unexpected_error_replies is {count:.0f}. Unless it has resynchronized since, its data differs."
         )
     steps = [
-        Step(
-            f"Remove the cause that the log of {node.address} names", Task("fix-logged-error", node.address)
-        ),
-        Step(
-            "Force a full resynchronization", Resynchronize(node.address), loses="what only the replica has"
-        ),
+        Step(f"Remove the cause that the log of {node.address} names", Task("fix-logged-error", node.address))
     ]
+    resynchronize = Step(
+        "Force a full resynchronization", Resynchronize(node.address), loses="what only the replica has"
+    )
+    if severity == CRITICAL:
+        steps.append(resynchronize)
+    elif severity == WARNING:
+        steps += [
+            Step("Compare it with its primary", tool_command("compare", node.status.primary, node.address)),
+            replace(resynchronize, condition=Condition("data-differs", "If that finds differences")),
+        ]
     return Finding(
         severity, DIVERGED, Place.of(node), "The replica could not apply a write", why, steps=steps
     )

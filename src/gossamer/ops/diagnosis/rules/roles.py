@@ -149,7 +149,7 @@ def split_histories(window: Window) -> Iterator[Finding]:
                 Place.of(node),
                 "A promoted replica and its former primary both take writes",
                 f"{node.address} was a replica of {former.address}. Each now has writes that the other lacks.",
-                steps=demotion_steps([former], node),
+                steps=[leave_separate_step(node, former), *demotion_steps([former], node)],
                 variant="split",
             )
 
@@ -166,13 +166,16 @@ def returned_primaries(window: Window) -> Iterator[Finding]:
             yield from returned_primary(node, kept)
 
 
+def leave_separate_step(node: NodeSample, other: NodeSample) -> Step:
+    text = f"If {node.address} is meant to be a separate copy"
+    separate = Condition("separate", text, (node.address, other.address))
+    return Step("Leave this plan", RunDoctor(), phase=SAVE, condition=separate)
+
+
 def returned_primary(node: NodeSample, kept: NodeSample) -> Iterator[Finding]:
     uptime_s = node.number("uptime_in_seconds")
     if uptime_s is None or uptime_s >= RETURNED_S:
         return
-    separate = Condition(
-        "separate", f"If {node.address} is meant to be a separate copy", (node.address, kept.address)
-    )
     yield Finding(
         WARNING,
         kinds.TWO_PRIMARIES,
@@ -181,7 +184,7 @@ def returned_primary(node: NodeSample, kept: NodeSample) -> Iterator[Finding]:
         f"It has started with data from before the promotion of {kept.address}. Both accept writes.",
         since=node.at - uptime_s,
         steps=[
-            Step("Leave this plan", RunDoctor(), phase=SAVE, condition=separate),
+            leave_separate_step(node, kept),
             point_clients_step(kept, SAVE),
             *save_steps(node),
             *relink_steps(node, kept),

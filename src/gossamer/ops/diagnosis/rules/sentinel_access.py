@@ -8,8 +8,9 @@ from typing import Final
 from gossamer.ops.common.commands import Secret
 from gossamer.ops.common.discovery import HELLO_CHANNEL
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import USERS, Change, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
+from gossamer.ops.diagnosis.recovery.sentinel_steps import SERVER_PASSWORD
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.replica_links import DENIALS, LOGIN_ERRORS, STALL_MIN_S
 from gossamer.ops.diagnosis.rules.sentinels import (
@@ -28,7 +29,6 @@ from gossamer.ops.sampling.replication_settings import SETTINGS
 from gossamer.ops.sampling.samples import NodeSample
 from gossamer.ops.sampling.sentinel_views import SentinelView, Watched
 
-SERVER_PASSWORD: Final = Secret("SERVER_PASSWORD")
 SENTINEL_PASSWORD: Final = Secret("SENTINEL_PASSWORD")
 PROMOTION_COMMANDS: Final = ("multi", "slaveof", "replicaof", "config|rewrite", "client|kill")
 RIGHTS: Final = (
@@ -65,7 +65,10 @@ def server_login_finding(system: SystemWindow, views: Sequence[SentinelView]) ->
         steps = request_steps(sentinels, "Set the password", *request)
     else:
         cause = "The Sentinels use one password for all servers, and these have another."
-        steps = (Step(f"Give {listed(addresses)} the password and users of the primary", Task("copy-users")),)
+        steps = tuple(
+            Step(f"Give {each} the password and users of the primary", Change("copy-users", each, (USERS,)))
+            for each in dict.fromkeys(addresses)
+        )
     effect = "clients find no primary" if includes_primary else "cannot promote them"
     return Finding(
         CRITICAL if includes_primary else WARNING,
@@ -85,7 +88,9 @@ def server_login_finding(system: SystemWindow, views: Sequence[SentinelView]) ->
 def peer_login_finding(system: SystemWindow, views: Sequence[SentinelView]) -> Finding:
     refusers = login_refusers(system, (each for view in views for each in view.peers))
     sentinels = sentinel_addresses(views)
-    differ = Condition("different-passwords", "If the Sentinels have different passwords")
+    # Those that have accepted our login have the same password.
+    others = [each.address for each in refusers if not system.answering(each.address)]
+    sharing = [Step(f"Give {listed(others)} the password of the other Sentinels", Task("share-password"))]
     request = ("SENTINEL", "CONFIG", "SET", "sentinel-pass", SENTINEL_PASSWORD)
     return Finding(
         CRITICAL if 2 * len(views) > len(system.sentinels) else WARNING,
@@ -96,7 +101,7 @@ def peer_login_finding(system: SystemWindow, views: Sequence[SentinelView]) -> F
         "requirepass differs. They cannot collect the votes for a failover.",
         since=system.now - max(each.silent_s for each in refusers),
         steps=(
-            Step("Give them the same", Task("share-password"), condition=differ),
+            *(sharing if others else ()),
             *request_steps(sentinels, "Set their common password", *request),
         ),
         leads_to=CONSEQUENCES,
@@ -189,13 +194,14 @@ def refused_promotion_finding(system: SystemWindow, replica: NodeSample) -> Find
     if denied:
         cause = f"It denies {listed(denied)} to the Sentinels' user."
         steps = grant_steps(system.servers)
-    else:
-        renamed, command = "One of SLAVEOF, CLIENT and CONFIG", "COMMAND"
-        if "unknown command" in SETTINGS.refusal(replica):
-            renamed = command = "CONFIG"
-        cause = f"{renamed} is probably renamed or disabled there (rename-command)."
-        request = ("SENTINEL", "SET", system.sample.primary_name, "rename-command", command, "NEW-NAME")
+    elif "unknown command" in SETTINGS.refusal(replica):
+        cause = "CONFIG is renamed or disabled there (rename-command)."
+        request = ("SENTINEL", "SET", system.sample.primary_name, "rename-command", "CONFIG", "NEW-NAME")
         steps = request_steps(sentinel_addresses(system.sentinel_views), "Set the new name", *request)
+    else:
+        cause = "SLAVEOF, CLIENT or CONFIG may be renamed or disabled there."
+        text = f"Compare the rename-command lines of {replica.address} with those in the Sentinels' files"
+        steps = (Step(text, Task("check-settings", replica.address)),)
     return Finding(
         CRITICAL,
         kinds.SENTINEL_COMMANDS,

@@ -7,11 +7,13 @@ from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import AddSentinels, Condition, Start, Stop, Task
+from gossamer.ops.diagnosis.actions import AddSentinels, AwaitSync, Condition, Start, Stop, Task
 from gossamer.ops.diagnosis.best_copy import successor_among
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
 from gossamer.ops.diagnosis.recovery.role_steps import bring_back_steps, sentinel_reset_steps, start_step
+from gossamer.ops.diagnosis.recovery.sentinel_steps import moved_primary_steps
 from gossamer.ops.diagnosis.rule import system_rule
+from gossamer.ops.diagnosis.rules.replica_lag import LagHistory
 from gossamer.ops.diagnosis.rules.replica_links import is_loading_data
 from gossamer.ops.diagnosis.rules.sentinels import (
     FAILOVER_S,
@@ -21,7 +23,7 @@ from gossamer.ops.diagnosis.rules.sentinels import (
     sentinel_addresses,
 )
 from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, configuration_file_steps, listed, request_steps
+from gossamer.ops.diagnosis.system_view import SystemWindow, listed, request_steps
 from gossamer.ops.sampling.samples import DEAD, REPLICA, SENTINEL, SLOW, NodeSample
 from gossamer.ops.sampling.sentinel_views import (
     NO_QUORUM,
@@ -125,6 +127,18 @@ def too_few_sentinels_steps(system: SystemWindow, views: Sequence[SentinelView])
     ]
 
 
+def tolerated_s(view: SentinelView) -> float:
+    """For how long a replica may have had no link, and still be promoted."""
+    period_s = view.primary.seconds("down-after-milliseconds")
+    return period_s * LINK_DOWN_PERIODS + view.primary.seconds("s-down-time")
+
+
+def is_passed_over(system: SystemWindow, view: SentinelView, replica: Watched) -> bool:
+    """Whether we have seen a replica far behind for so long that Gossamer's Sentinel treats it as without a link."""
+    since = system.window.memory(LagHistory).far_behind_since.get(replica.address, system.now)
+    return "gossamer_version" in view.sentinel.fields and system.now - since > tolerated_s(view)
+
+
 def promotion_obstacle(system: SystemWindow, view: SentinelView, replica: Watched) -> str:
     """Why a Sentinel would not promote a replica; empty if it would."""
     node = system.answering(replica.address)
@@ -135,10 +149,11 @@ def promotion_obstacle(system: SystemWindow, view: SentinelView, replica: Watche
         return NO_PRIORITY
     if replica.is_down or "disconnected" in replica.flags:
         return "is not reachable for the Sentinels" if node else "does not answer at this address"
+    if is_passed_over(system, view, replica):
+        return f"has been far behind for over {tolerated_s(view):.0f} s"
     if node is None or not node.status.is_link_down or is_loading_data(system, node):
         return ""
-    period_s = view.primary.seconds("down-after-milliseconds")
-    if (node.status.unlinked_s or 0) > period_s * LINK_DOWN_PERIODS + view.primary.seconds("s-down-time"):
+    if (node.status.unlinked_s or 0) > tolerated_s(view):
         return f"has had no link to the primary for {node.status.unlinked_s} s"
     return "has never synchronized" if node.number("master_link_down_since_seconds") == -1 else ""
 
@@ -177,12 +192,11 @@ def missing_candidate(system: SystemWindow, view: SentinelView, primary: NodeSam
     if without_priority:
         best = successor_among(without_priority).best
         request = ("CONFIG", "SET", "replica-priority", 100)
-        steps = [
-            *request_steps([best.address], "Allow a promotion", *request),
-            *configuration_file_steps(best),
-        ]
+        steps = list(request_steps([best.address], "Allow a promotion", *request))
     elif system.is_switching(primary.shard):
         return
+    elif behind := [each.address for each in view.replicas if is_passed_over(system, view, each)]:
+        steps = [Step(f"Wait until {each} has caught up", AwaitSync(each)) for each in behind]
     else:
         runs = Condition("replica-runs", "If a replica runs")
         steps = [
@@ -213,10 +227,8 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
         steps.append(
             Step(f"Make {address} answer the Sentinels, without a restart", Task("make-reachable", address))
         )
-    elif not any(node.role == REPLICA for node in system.servers):
-        has_moved = Condition("new-address", "If it has a new address", (address,))
-        text = "Tell each Sentinel with SENTINEL REMOVE and MONITOR"
-        steps.append(Step(text, Task("correct-address", address), condition=has_moved))
+    elif system.named_primaries() or not any(node.role == REPLICA for node in system.servers):
+        steps += moved_primary_steps(system, address)
     yield Finding(
         CRITICAL,
         kinds.FAILOVER_BLOCKED,
@@ -242,4 +254,7 @@ def failover_obstacle(system: SystemWindow, view: SentinelView, are_all_stuck: b
         )
     if state := next(filter(None, (each.fields.get("failover-state") for each in primaries)), ""):
         return f"The failover is in the state {state}."
-    return "Their last attempt was aborted; their logs say why."
+    why = "Their last attempt was aborted; their logs say why."
+    if "gossamer_version" in view.sentinel.fields:
+        why += " They do not promote a replica that was far behind, which only they can still tell."
+    return why

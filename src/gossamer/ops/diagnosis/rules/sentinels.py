@@ -11,14 +11,20 @@ from typing import Final
 from gossamer.base.info import is_numbered
 from gossamer.ops.common.errors import ErrorCause
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Kind, Place
-from gossamer.ops.diagnosis.recovery.role_steps import possibly_running, sentinel_failover_command, stop_step
+from gossamer.ops.diagnosis.recovery.role_steps import (
+    conditional_steps,
+    possibly_running,
+    sentinel_failover_command,
+    stop_step,
+)
+from gossamer.ops.diagnosis.recovery.sentinel_steps import monitor_steps, readdress_steps
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.addresses import ANNOUNCED
 from gossamer.ops.diagnosis.rules.replica_links import LOGIN_ERRORS, STALL_MIN_S
-from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, request_steps
+from gossamer.ops.diagnosis.steps import REJOIN, REPAIR, Step
+from gossamer.ops.diagnosis.system_view import SystemWindow, listed
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, REPLICA, NodeSample
 from gossamer.ops.sampling.sentinel_views import (
     UNKNOWN_NAME,
@@ -74,23 +80,6 @@ def refuses_login(system: SystemWindow, watched: Watched) -> bool:
     return bool(is_refusing) and has_replied
 
 
-def monitor_steps(
-    system: SystemWindow,
-    sentinels: Sequence[str],
-    primary: NodeSample | None,
-    condition: Condition | None = None,
-) -> tuple[Step, ...]:
-    """The steps that make these Sentinels watch a primary."""
-    quorum = next((view.primary.fields.get("quorum") for view in system.sentinel_views), None) or 2
-    host, port = host_and_port(primary.address) if primary else ("HOST", "PORT")
-    request = ("SENTINEL", "MONITOR", system.sample.primary_name, host, port, quorum)
-    needs_options = Condition("needs-options", "If these Sentinels need auth-pass or other options")
-    return (
-        *request_steps(sentinels, "Watch the primary", *request, condition=condition),
-        Step("Set them with SENTINEL SET", Task("set-sentinel-options"), condition=needs_options),
-    )
-
-
 @system_rule(rank=540, topology="sentinel")
 def own_states(system: SystemWindow) -> Iterator[Finding]:
     """Sentinels that are in TILT mode, or do not know the primary's name."""
@@ -123,14 +112,23 @@ def tilt_finding(node: NodeSample) -> Finding:
 def unknown_name_finding(system: SystemWindow, ignorant: Sequence[NodeSample]) -> Finding:
     addresses, info = [node.address for node in ignorant], ignorant[0].info
     known = listed(info.parts(name).get("name") for name in info if is_numbered(name, "master"))
-    if system.shards:
-        steps = monitor_steps(system, addresses, primary_in(system))
+    named = system.named_primaries()
+    if primary := primary_in(system):
+        steps = monitor_steps(system, addresses, primary)
+    elif system.shards:
+        steps = [Step("Run the doctor again once a primary answers", RunDoctor(), phase=REJOIN)]
+    elif len(named) == 1:
+        is_right = Condition("right-name", f"If that is the name of {named[0].address}")
+        steps = conditional_steps(is_right, monitor_steps(system, addresses, named[0]), REPAIR)
     else:
-        is_wrong = Condition("wrong-name", "If the name is wrong")
-        steps = (
-            Step("Correct it in the clients", Task("correct-name"), condition=is_wrong),
-            *monitor_steps(system, addresses, None, Condition("right-name", "If the name is right")),
-        )
+        steps = [
+            Step("Check the name in the clients", Task("correct-name")),
+            Step(
+                "Run the doctor again with the primary's address too, for the commands that watch it",
+                RunDoctor(),
+                condition=Condition("right-name", "If the name is right"),
+            ),
+        ]
     return Finding(
         WARNING if system.shards else CRITICAL,
         SENTINEL_NAME,
@@ -231,13 +229,7 @@ def correction_steps(
         options = ["--allow-loss"] if silent else []
         if command := sentinel_failover_command(primary, wrong, *options):
             return *map(stop_step, silent), Step(f"Have the Sentinels accept {primary.address}", command)
-    sentinels = sentinel_addresses(wrong)
-    return (
-        *request_steps(
-            sentinels, "Remove the wrong address", "SENTINEL", "REMOVE", system.sample.primary_name
-        ),
-        *monitor_steps(system, sentinels, primary),
-    )
+    return tuple(readdress_steps(system, wrong, primary))
 
 
 def flagged_primary_finding(

@@ -10,7 +10,7 @@ from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.commands import NEW_PASSWORD, file_command
 from gossamer.ops.common.targets import parse_address
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
 from gossamer.ops.diagnosis.risks import (
@@ -21,6 +21,7 @@ from gossamer.ops.diagnosis.risks import (
     setting_steps,
 )
 from gossamer.ops.diagnosis.rule import sample_rule, server_rule
+from gossamer.ops.diagnosis.rules.stalls import CHECK_HUGE_PAGES
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window
@@ -148,7 +149,11 @@ def missing_password(server: Server) -> Iterator[Finding]:
             "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
             [
                 Step("Check `bind` and `protected-mode`", Task("check-settings")),
-                Step("Set `requirepass`", Task("set-without-config"), is_alternative=True),
+                Step(
+                    "Set `requirepass`",
+                    Change("set-without-config", directives=("requirepass",)),
+                    is_alternative=True,
+                ),
             ],
         )
 
@@ -225,14 +230,7 @@ def missing_figures(server: Server) -> dict[str, list[str]]:
 @server_rule(rank=16, is_risk=True)
 def slow_fork(server: Server) -> Iterator[Finding]:
     if (fork_us := server.number("latest_fork_usec")) > SLOW_FORK_US:
-        steps = [
-            Step("Use more, smaller servers", Task("add-shards")),
-            Step(
-                "Turn huge pages off (transparent_hugepage=madvise)",
-                Task("disable-huge-pages"),
-                condition=Condition("linux", "If the host runs Linux"),
-            ),
-        ]
+        steps = [Step("Use more, smaller servers", Task("add-shards")), CHECK_HUGE_PAGES]
         yield server.finding(
             WARNING,
             SLOW_FORK,
@@ -255,6 +253,7 @@ def room_to_fork(window: Window) -> Iterator[Finding]:
         forking = [node for node in nodes if always_forks(window, node)]
         copied_bytes = max((largest_figure(node, "used_memory", "maxmemory") for node in forking), default=0)
         if host_bytes and forking and used_bytes + copied_bytes > host_bytes:
+            largest = max(forking, key=lambda node: largest_figure(node, "used_memory", "maxmemory"))
             yield Finding(
                 WARNING,
                 NO_ROOM_TO_FORK,
@@ -263,7 +262,10 @@ def room_to_fork(window: Window) -> Iterator[Finding]:
                 f"The servers may take {size_text(used_bytes)} of {size_text(host_bytes)}; while one saves, "
                 f"each page that is written is copied: up to {size_text(copied_bytes)} more.",
                 steps=[
-                    Step("Lower maxmemory", Task("lower-maxmemory")),
+                    Step(
+                        f"Lower the maxmemory of {largest.address}",
+                        Change("lower-maxmemory", largest.address, ("maxmemory",)),
+                    ),
                     Step("Add memory to the host", Task("add-memory"), is_alternative=True),
                 ],
             )

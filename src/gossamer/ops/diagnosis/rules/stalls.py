@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, Task
+from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.changed_settings import is_raised
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.server_view import NAMED, RECENT_S, Server, duration, paragraph
@@ -29,6 +30,10 @@ OWN_DELAY_SHARE: Final = 0.1  # of the server's delays
 LARGE_PROCESS_BYTES: Final = 256 << 20  # the fork of a smaller one is slow only on an overloaded host
 FREQUENT_FORK_S: Final = 120
 DEFRAG_PERCENT: Final = 25  # of the CPU: the default of active-defrag-cycle-max
+DEFRAG_EFFORTS: Final = (
+    ("active-defrag-cycle-min", 1, "Lower the least effort of defragmentation"),
+    ("active-defrag-cycle-max", 10, "Lower the greatest effort of defragmentation"),
+)
 DEFAULT_TENACITY: Final = 10
 MASS_EVICTION_PER_S: Final = 10_000
 HOST_HAS_ROOM: Final = Condition("host-has-room", "If the host has room")
@@ -39,9 +44,13 @@ FASTER_DISK: Final = (
     Step("Move its files to a faster disk", Task("replace-disk")),
     Step("Stop the other programs that keep the disk busy", Task("relieve-disk"), is_alternative=True),
 )
+CHECK_HUGE_PAGES: Final = Step(
+    "Check whether its host always uses transparent huge pages, which slow a fork down",
+    Task("check-huge-pages"),
+)
 FEWER_FORKS: Final = (
-    Step("Save less often, or on a replica", Task("save-less")),
-    Step("Turn transparent huge pages off on its host", Task("disable-huge-pages")),
+    Step("Save less often, or on a replica", Change("save-less", directives=("save",))),
+    CHECK_HUGE_PAGES,
 )
 # By the first word of an event of the latency monitor.
 EVENT_STEPS: Final[Mapping[str, Sequence[Step]]] = {
@@ -51,7 +60,9 @@ EVENT_STEPS: Final[Mapping[str, Sequence[Step]]] = {
         ),
     ),
     "eviction": (
-        Step("Raise maxmemory", Task("raise-maxmemory"), condition=HOST_HAS_ROOM),
+        Step(
+            "Raise maxmemory", Change("raise-maxmemory", directives=("maxmemory",)), condition=HOST_HAS_ROOM
+        ),
         Step("Write less at once", Task("change-client"), is_alternative=True),
     ),
     "fork": FEWER_FORKS,
@@ -319,10 +330,14 @@ def steps_for(server: Server, event: str) -> Sequence[Step]:
     if cause == "eviction" and (server.settings.number(tenacity) or 0) > DEFAULT_TENACITY:
         return server.config_set(tenacity, DEFAULT_TENACITY, "Evict in shorter steps")
     if event.startswith("active-defrag"):
-        return (
-            *server.config_set("active-defrag-cycle-min", 1, "Lower the least effort of defragmentation"),
-            *server.config_set("active-defrag-cycle-max", 10, "Lower its greatest effort"),
-        )
+        steps = [
+            step
+            for name, percent, text in DEFRAG_EFFORTS
+            if (server.settings.number(name) or math.inf) > percent
+            for step in server.config_set(name, percent, text)
+        ]
+        if steps:
+            return steps
     return EVENT_STEPS.get(cause) or [Step("Read the server's advice", server.cli("LATENCY", "DOCTOR"))]
 
 

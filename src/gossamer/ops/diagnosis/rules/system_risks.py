@@ -6,17 +6,29 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from gossamer.config.group import MEMBERS_MAX, MEMBERS_MIN
+from gossamer.ops.admin.replication_login import PRIMARY_PASSWORD, USER_PASSWORD, StaleLogin, user_in
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.common.commands import Secret, file_command, restore_command, tool_command
+from gossamer.ops.common.commands import cli_command, file_command, restore_command, tool_command
+from gossamer.ops.common.reports import NO_SETTINGS
 from gossamer.ops.data import mixed_releases
 from gossamer.ops.diagnosis import kinds
+from gossamer.ops.diagnosis.acl_users import listed_user
 from gossamer.ops.diagnosis.actions import AddReplicas, Condition, Start, Task, Upgrade
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
-from gossamer.ops.diagnosis.risks import entry_server, ignore_step, place_at, setting_steps, system_risk
+from gossamer.ops.diagnosis.risks import (
+    entry_server,
+    ignore_step,
+    place_at,
+    reported_settings,
+    setting_steps,
+    system_risk,
+)
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.rules.cluster_requests import OPEN_SLOTS, RESHARDING
+from gossamer.ops.diagnosis.rules.clusters import is_moving_slots
 from gossamer.ops.diagnosis.rules.host_risks import shared_hosts
+from gossamer.ops.diagnosis.rules.replica_links import replication_user_step
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.diagnosis.window import Window
@@ -49,7 +61,6 @@ BACKLOG_MAX_SHARE: Final = 0.25  # of maxmemory
 SENTINELS_MIN: Final = 3
 CLOCK_SKEW_S: Final = 1.0
 NEW_SERVER: Final = "NEW_HOST:PORT"
-PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
 
 
 @system_risk(rank=30)
@@ -68,7 +79,8 @@ def shard_risks(system: SystemWindow) -> Iterator[Finding]:
 
 
 def open_slots(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
-    if slots := system.window.evidence.open_slots.get(node.address):
+    slots = system.window.evidence.open_slots.get(node.address)
+    if slots and not is_moving_slots(system):
         condition = Condition("no-reshard", "Unless a reshard is still running")
         yield Finding(
             WARNING,
@@ -250,16 +262,16 @@ def few_voters(system: SystemWindow) -> Iterator[Finding]:
         "Name three nodes as voters",
         "cluster-voters",
         "ID,ID,ID",
-        condition=Condition("gossamer", "If the nodes run Gossamer"),
         is_alternative=True,
     )
+    are_gossamer = all("gossamer_version" in node.fields for node in system.servers)
     yield Finding(
         WARNING,
         NO_FAILOVER,
         system.place(),
         "The cluster cannot replace a dead primary",
         "A failover needs the votes of most primaries, and one or two shards have no majority left.",
-        steps=[Step("Use three shards", Task("add-shards")), *name_voters],
+        steps=[Step("Use three shards", Task("add-shards")), *(name_voters if are_gossamer else ())],
     )
 
 
@@ -268,16 +280,7 @@ def stale_masterauth(window: Window) -> Iterator[Finding]:
     failing = {each.place.server for each in window.findings if each.kind == kinds.MASTERAUTH}
     for stale in window.evidence.stale_logins:
         if str(stale.server) not in failing:
-            place = place_at(window, stale.server)
-            yield Finding(
-                WARNING,
-                kinds.MASTERAUTH,
-                place,
-                "Its masterauth is missing or out of date",
-                str(stale),
-                steps=masterauth_steps(window, place),
-                variant="stale",
-            )
+            yield stale_login_finding(window, stale)
     for address in window.evidence.unable_to_search:
         place = place_at(window, address)
         yield Finding(
@@ -291,11 +294,48 @@ def stale_masterauth(window: Window) -> Iterator[Finding]:
         )
 
 
+def stale_login_finding(window: Window, stale: StaleLogin) -> Finding:
+    place = place_at(window, stale.server)
+    severity, text, why = WARNING, "Its masterauth is missing or out of date", str(stale)
+    if stale.is_primary and not stale.has_password and not may_be_demoted(window, place):
+        severity, text = NOTICE, "A planned failover would need a masterauth on the primary"
+        why += " Nothing makes it a replica by itself, and `gossamer failover` checks this first."
+    users = window.evidence.users.get(str(stale.refused_by))
+    if stale.user and users and stale.user not in (listed_user(line).name for line in users):
+        why += f" {stale.refused_by} does not have the user {stale.user}."
+        steps = [replication_user_step(str(stale.refused_by), stale.user)]
+        steps += [] if stale.has_password else masterauth_steps(window, place)
+    elif str(stale.refused_by) in window.evidence.passwordless and not stale.user:
+        why += f" {stale.refused_by} has no password."
+        text_of_step = f"Check why {stale.refused_by} has no password, although {stale.server} expects one"
+        steps = [Step(text_of_step, Task("check-settings", str(stale.refused_by)))]
+    else:
+        steps = masterauth_steps(window, place)
+    return Finding(severity, kinds.MASTERAUTH, place, text, why, steps=steps, variant="stale")
+
+
+def may_be_demoted(window: Window, place: Place) -> bool:
+    """Whether Sentinels, a cluster or a quorum can make this primary a replica."""
+    is_plain = any(each.name == place.system and each.kind == "replication" for each in window.latest.systems)
+    settings = window.evidence.settings.get(place.server, NO_SETTINGS)
+    return not is_plain or settings.get("durability") == "quorum" or bool(settings.get("group-members"))
+
+
 def masterauth_steps(window: Window, place: Place) -> list[Step]:
-    return setting_steps(
-        window,
-        place.system,
-        "Set it to the password that the servers require",
-        "masterauth",
-        PRIMARY_PASSWORD,
-    )
+    """Change all servers at once, unless one has a masteruser: its masterauth is the password of that user."""
+    nodes = (node for node in window.latest.nodes if node.system == place.system)
+    users = {node.address: user_in(reported_settings(window, node)) for node in nodes}
+    user = users.get(place.server) or next(filter(None, users.values()), "")
+    if not user:
+        text = "Set it to the password that the servers require"
+        return setting_steps(window, place.system, text, "masterauth", PRIMARY_PASSWORD)
+    steps = [
+        Step(
+            f"Set it to the password of the user {user}",
+            cli_command(place.server, "CONFIG", "SET", "masterauth", USER_PASSWORD),
+        )
+    ]
+    if not users.get(place.server):  # Redis 6.2 sets one directive at a time
+        command = cli_command(place.server, "CONFIG", "SET", "masteruser", user)
+        steps.append(Step("Have it log in as that user, like the other servers", command))
+    return steps

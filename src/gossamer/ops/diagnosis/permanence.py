@@ -1,0 +1,252 @@
+"""Adds the steps with which a changed setting, user or role outlasts a restart. No rule writes such a step itself.
+
+It recognizes a change by a step's action. Sentinels and cluster nodes save what SENTINEL and CLUSTER change, a group
+saves its users and shared settings, and `gossamer config set` and `gossamer failover` rewrite the configuration files.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from gossamer.config.shared import is_shared
+from gossamer.ops.common.commands import Command, cli_command
+from gossamer.ops.diagnosis.actions import USERS, Change, Condition, KeepChanges, RunDoctor
+from gossamer.ops.diagnosis.config_commands import setting_names
+from gossamer.ops.diagnosis.finding import Finding
+from gossamer.ops.diagnosis.key_counts import successes
+from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, with_alternatives
+from gossamer.ops.diagnosis.system_view import NAMED_MAX, listed
+from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.sampling.samples import SENTINEL, NodeSample
+from gossamer.ops.sampling.setting_changes import all_settings
+
+ROLE: Final = "replicaof"
+REWRITE: Final = ("CONFIG", "REWRITE")
+SAVE_USERS: Final = ("ACL", "SAVE")
+BY_HAND: Final = ()
+
+
+class Changed(NamedTuple):
+    server: str
+    directive: str
+    is_rewritten: bool = False  # the command itself rewrites the configuration file, if there is one
+
+
+def with_permanence(findings: Sequence[Finding], window: Window) -> list[Finding]:
+    """Complete the findings of the window's latest sample."""
+    keeper = Keeper(findings, window)
+    return [keeper.completed(finding) for finding in findings]
+
+
+class Keeper:
+    def __init__(self, findings: Sequence[Finding], window: Window) -> None:
+        self.findings, self.window = findings, window
+
+    @cached_property
+    def nodes(self) -> dict[str, NodeSample]:
+        """By each address that a step may use."""
+        nodes = {node.address: node for node in self.window.latest.nodes}
+        for system in self.window.latest.systems:
+            nodes |= {seed: nodes[address] for address, seed in system.reached_at.items() if address in nodes}
+        return nodes
+
+    @cached_property
+    def data_servers(self) -> dict[str, list[str]]:
+        """By system."""
+        servers: dict[str, list[str]] = {}
+        for node in self.window.latest.nodes:
+            if node.role != SENTINEL:
+                servers.setdefault(node.system, []).append(node.address)
+        return servers
+
+    @cached_property
+    def left_early(self) -> set[str]:
+        """The systems whose plans may end before their last phase."""
+        return {
+            finding.place.system
+            for finding in self.findings
+            if any(isinstance(step.action, RunDoctor) for step in finding.steps)
+        }
+
+    @cached_property
+    def rewritten(self) -> set[str]:
+        """The servers whose configuration files some step may rewrite."""
+        return {
+            change.server
+            for finding in self.findings
+            for change, count in self.change_counts(finding).items()
+            if count == 1 and self.node_at(change.server).info.get("config_file")
+        }
+
+    def node_at(self, address: str) -> NodeSample:
+        return self.nodes.get(address) or NodeSample(address)
+
+    # -- what a step changes ----------------------------------------------------------------------------------
+
+    def changes(self, step: Step, finding: Finding) -> list[Changed]:
+        action, system = step.action, finding.place.system
+        if isinstance(action, Change):
+            own = () if finding.is_risk else finding.place.servers  # equal risks of a system are joined
+            servers = [action.server] if action.server else own
+            return [
+                Changed(server, name)
+                for server in servers or self.data_servers.get(system, ())
+                for name in action.directives
+            ]
+        if not isinstance(action, Command):
+            return []
+        if action.subcommand == "config set":
+            names = setting_names(action.arguments)
+            return [Changed(each, name, True) for each in self.data_servers.get(system, ()) for name in names]
+        return [Changed(action.server, name) for name in self.requested_directives(action)]
+
+    def requested_directives(self, command: Command) -> list[str]:
+        request = command.arguments[command.request_start() :]
+        rights = command.rights() if command.subcommand == "cli" else ()
+        if rights == ("config|set",):
+            return setting_names(request[2:])
+        if rights in (("acl|setuser",), ("acl|deluser",)):
+            return [USERS]
+        if rights != ("replicaof",):
+            return []
+        is_promotion = request[1:] == ("NO", "ONE")
+        return [] if is_promotion and not may_start_as_replica(self.node_at(command.server)) else [ROLE]
+
+    def change_counts(self, finding: Finding) -> Counter[Changed]:
+        """In how many of a finding's choices each change occurs."""
+        return Counter(
+            change
+            for choice in with_alternatives(finding.steps)
+            for change in {change for step in choice for change in self.changes(step, finding)}
+        )
+
+    def lasting_changes(self, finding: Finding) -> Iterator[tuple[tuple[Step, ...], list[Changed]]]:
+        """Each choice of a finding, with those of its changes that have to be saved.
+
+        A setting that is changed twice is back at its former value, which needs saving only if another step may have
+        saved the temporary one.
+        """
+        counts = self.change_counts(finding)
+        left = counts.copy()
+        for choice in with_alternatives(finding.steps):
+            changes = list(dict.fromkeys(each for step in choice for each in self.changes(step, finding)))
+            left.subtract(changes)
+            yield (
+                choice,
+                [
+                    each
+                    for each in changes
+                    if not left[each]
+                    if counts[each] == 1 or each.directive in (ROLE, USERS) or each.server in self.rewritten
+                ],
+            )
+
+    # -- how it is kept ---------------------------------------------------------------------------------------
+
+    def saving_requests(self, change: Changed) -> Iterator[tuple[str, ...]]:
+        """The requests that save a change, or BY_HAND; none if it is saved anyway."""
+        node, name = self.node_at(change.server), change.directive
+        quorum, has_file = node.status.quorum, bool(node.info.get("config_file"))
+        if node.role == SENTINEL or (quorum.has_member_key and (name == USERS or is_shared(name))):
+            return
+        if name == ROLE and (quorum.is_self_electing or (not has_file and self.has_sentinels(node))):
+            return  # the others tell it its role
+        acl_file = all_settings(node).get("aclfile")
+        if acl_file and name in (USERS, "requirepass"):  # that file overrides requirepass
+            yield SAVE_USERS
+        if name == USERS and acl_file != "":
+            yield from () if acl_file else [BY_HAND]
+        elif not has_file or node.address in self.window.evidence.without_config:
+            yield BY_HAND
+        elif not change.is_rewritten:
+            yield REWRITE
+
+    def has_sentinels(self, node: NodeSample) -> bool:
+        return any(
+            each.name == node.system and each.kind == "sentinel" for each in self.window.latest.systems
+        )
+
+    def completed(self, finding: Finding) -> Finding:
+        if not any(self.changes(step, finding) for step in finding.steps):
+            return finding
+        choices = list(self.lasting_changes(finding))
+        # Changes that share their phase and condition are saved together, after the last of them.
+        groups: dict[tuple[int, Condition | None], list[Changed]] = {}
+        last = {}
+        for index, (choice, changes) in enumerate(choices):
+            if changes:
+                key = self.phase_after(choice[0], finding), condition_after(choice, changes)
+                groups.setdefault(key, []).extend(changes)
+                last[key] = index
+        steps: list[Step] = []
+        for index, (choice, _) in enumerate(choices):
+            steps += choice
+            for phase, condition in (key for key in groups if last[key] == index):
+                keeping = self.keeping_steps(groups[phase, condition])
+                steps += (replace(step, phase=phase, condition=condition) for step in keeping)
+        return replace(finding, steps=steps)
+
+    def phase_after(self, step: Step, finding: Finding) -> int:
+        """Saving waits for the end of the plan, unless the operator may take this step and never get there."""
+        is_reached = step.phase in (REPAIR, PREVENT) and finding.place.system not in self.left_early
+        return KEEP if is_reached else step.phase
+
+    def keeping_steps(self, changes: Sequence[Changed]) -> Iterator[Step]:
+        by_request: dict[tuple[str, ...], list[Changed]] = {}
+        for change in changes:
+            for request in self.saving_requests(change):
+                by_request.setdefault(request, []).append(change)
+        for request, own in by_request.items():
+            yield from saving_steps(request, own) if request else [self.step_by_hand(own)]
+
+    def step_by_hand(self, changes: Sequence[Changed]) -> Step:
+        servers, directives = servers_and_directives(changes)
+        nodes = list(map(self.node_at, servers))
+        lack_files = all(node.fields.get("config_file") == "" for node in nodes)
+        if USERS in directives:
+            lack_files &= all(all_settings(node).get("aclfile") == "" for node in nodes)
+        where = "on the command line" if lack_files else "in the files or on the command line"
+        text = f"Change {names_text(directives)} {where} of {listed(servers)} too, or a restart undoes the change"
+        return Step(text, KeepChanges(servers, directives))
+
+
+def servers_and_directives(changes: Sequence[Changed]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    servers = dict.fromkeys(each.server for each in changes)
+    directives = dict.fromkeys(each.directive for each in changes)
+    return tuple(servers), tuple(directives)
+
+
+def saving_steps(request: Sequence[str], changes: Sequence[Changed]) -> list[Step]:
+    servers, directives = servers_and_directives(changes)
+    what = names_text([USERS] if request == SAVE_USERS else directives)
+    if len(servers) > NAMED_MAX:
+        text = f"Send {' '.join(request)} to {listed(servers)}, or a restart undoes the change of {what}"
+        return [Step(text, KeepChanges(servers, directives))]
+    caveat = "" if request == SAVE_USERS else " (its command line overrides the file)"
+    return [
+        Step(f"Keep {what} for the next start of {server}{caveat}", cli_command(server, *request))
+        for server in servers
+    ]
+
+
+def may_start_as_replica(node: NodeSample) -> bool:
+    """Whether a replica's role may be in its configuration: it has not been given at runtime, or was saved since."""
+    is_unsaved = successes(node, ("replicaof", "slaveof")) and not successes(
+        node, ("config|rewrite", "config")
+    )
+    return node.status.is_replica and not is_unsaved
+
+
+def condition_after(choice: Sequence[Step], changes: Sequence[Changed]) -> Condition | None:
+    """The condition under which the operator has made these changes."""
+    if len(choice) == 1:
+        return choice[0].condition
+    return Condition("changed", f"If you have changed {names_text([each.directive for each in changes])}")
+
+
+def names_text(directives: Collection[str]) -> str:
+    return " and ".join("the users" if name == USERS else name for name in dict.fromkeys(directives))
