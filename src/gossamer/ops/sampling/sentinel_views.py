@@ -17,7 +17,7 @@ UNKNOWN_NAME: Final = "ERR No such master"
 NO_QUORUM: Final = "NOQUORUM"
 KEPT: Final = frozenset(
     "name ip port runid flags last-ping-reply last-ok-ping-reply s-down-time o-down-time role-reported-time "
-    "config-epoch quorum failover-state slave-priority down-after-milliseconds".split()
+    "config-epoch quorum failover-state slave-priority down-after-milliseconds failover-timeout parallel-syncs".split()
 )
 PINGS_MISSED_S: Final = 2.5  # a Sentinel pings every second
 
