@@ -107,10 +107,9 @@ def test_a_group_keeps_more_than_its_backlog_but_only_for_members() -> None:
     assert "disk-size 9000mb" in findings(primary, member, written_bytes=30 * MB)["short-backlog"].remedy()
 
 
-@pytest.mark.parametrize(("sent_mb", "is_short"), [(1, False), (9000, True)])
-def test_an_offset_from_before_a_restart_is_no_rate_of_writes(sent_mb: int, is_short: bool) -> None:
-    primary = node("a:1", PRIMARY, master_repl_offset=9000 * MB, total_net_repl_output_bytes=sent_mb * MB)
-    assert ("short-backlog" in findings(primary, node("b:1", REPLICA))) == is_short
+def test_a_past_bulk_load_is_no_rate_of_writes() -> None:
+    primary = node("a:1", PRIMARY, master_repl_offset=9000 * MB, total_net_repl_output_bytes=9000 * MB)
+    assert "short-backlog" not in findings(primary, node("b:1", REPLICA))
 
 
 def test_copies_on_one_host_give_no_redundancy() -> None:

@@ -28,6 +28,8 @@ OWN_LOGINS = {
     "test_failed_handshakes_and_uncounted_limits_are_named",
     "test_keys_are_read_only_for_a_symptom_and_with_the_right",
     "test_sentinels_cannot_log_in_to_each_other",
+    "test_a_repair_outlasts_a_restart",
+    "test_the_advice_for_masterauth_keeps_the_login_of_a_masteruser",
     "test_the_monitor_names_the_key_and_restores_a_lowered_limit",
     "test_the_servers_get_a_password_and_the_sentinels_do_not",
 }

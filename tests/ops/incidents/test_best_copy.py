@@ -184,7 +184,7 @@ def test_a_repaired_login_does_not_empty_the_replica(stack, product, has_disk):
     findings, plans = [], []
     wait_until(has_finding)
     assert [step["number"] for step in plans[0]["steps"] if step["command"].endswith(" SAVE")] == [1], plans
-    ProcessOperator([primary, replica], values={"PRIMARY_PASSWORD": "new"}).follow(plans)
+    ProcessOperator([primary, replica], values={"MASTERUSER_PASSWORD": "new"}).follow(plans)
     check_keys(primary, replica)
     assert all(each["remedy"].startswith((SAVE_FIRST, "Save the data")) for each in findings), findings
 

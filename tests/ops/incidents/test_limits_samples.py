@@ -52,7 +52,7 @@ def test_a_changed_policy_is_named_but_no_step_evicts():
 
 def test_a_step_that_weakens_durability_says_so():
     before, after = (settings({"appendfsync": value}) for value in ("everysec", "always"))
-    [step] = alerts(before | {"aof_delayed_fsync": 0}, after | {"aof_delayed_fsync": 3})["slow-disk"].steps
+    step, _ = alerts(before | {"aof_delayed_fsync": 0}, after | {"aof_delayed_fsync": 3})["slow-disk"].steps
     assert "appendfsync everysec" in step.command.line() and step.loses
 
 

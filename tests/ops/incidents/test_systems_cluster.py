@@ -14,6 +14,7 @@ from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination, repeating
 from support.tools.plans import ProcessOperator
+from support.tools.restarts import restart
 from support.tools.secured import PASSWORD
 from support.tools.system_incidents import (
     NO_RETRIES,
@@ -153,10 +154,6 @@ def test_a_node_announces_a_port_on_which_it_does_not_listen(stack, product):
             using(stack, cluster.nodes[1]),
             "announced",
             [at(node), "cluster-announce-port"],
-            by_hand=(
-                "keep-settings",
-                lambda: node.arguments.extend(["--cluster-announce-port", str(node.port)]),
-            ),
         )
     )
 
@@ -236,6 +233,63 @@ def test_the_primaries_that_run_are_no_majority(stack, product):
     ProcessOperator(cluster.nodes).follow(plans)
     assert cluster.nodes[3].value("DBSIZE") == 1
     wait_until(lambda: not is_hurt())
+
+
+def restart_without(node, *patterns):
+    node.terminate()
+    for path in (path for pattern in patterns for path in node.directory.glob(pattern)):
+        path.unlink()
+    node.start()
+
+
+def await_ghost(nodes):
+    wait_until(lambda: all(b"noaddr" in node.value("CLUSTER", "NODES") for node in nodes))
+
+
+def check_key_through(stack, *nodes):
+    for node in nodes:
+        wait_until(lambda node=node: b"cluster_state:ok" in node.value("CLUSTER", "INFO"))
+    assert not using(stack, nodes[0], lambda client: client.get(KEYS[0]) == b"1" or pytest.fail("lost"))()
+
+
+@mainly_on(REDIS)
+def test_a_replica_that_restarts_without_its_files_becomes_no_second_cluster(stack, product):
+    cluster = with_replica_of_first(stack, product)
+    *members, emptied = cluster.nodes
+    restart_without(emptied, "nodes.conf*", "*.rdb")
+    await_ghost(members)
+    ProcessOperator().follow(examination([at(emptied)])[2])
+    assert cluster.cluster_info(3)["cluster_slots_assigned"] == "0"
+    ProcessOperator().follow(examination([at(emptied), at(members[1])])[2])
+    restart(emptied)
+    emptied.wait_for_info(master_link_status="up", master_port=members[0].port)
+    check_key_through(stack, emptied, *members)
+    assert [cluster.cluster_info(index)["cluster_known_nodes"] for index in cluster.indices()] == ["4"] * 4
+
+
+@mainly_on(VALKEY)
+def test_a_primary_that_has_lost_its_identity_returns_with_its_keys(stack, product):
+    cluster = started(stack, product)
+    stray, *members = cluster.nodes
+    do(stray, f"SET {KEYS[0]} 1")
+    restart_without(stray, "nodes.conf*")
+    await_ghost(members)
+    for seed in (stray, members[0]):  # neither alone shows what belongs together
+        [plan] = examination([at(seed)])[2]
+        assert not [
+            each for each in plan["steps"] if "cluster fix" in each["command"] and not each["is_alternative"]
+        ]
+
+    def has_joined():
+        views = [node.value("CLUSTER", "NODES").decode() for node in cluster.nodes]
+        return all(
+            view.count("@") == 3 and "handshake" not in view and f" {SLOT}\n" in view for view in views
+        )
+
+    plans = examination([at(members[0]), at(stray)])[2]
+    ProcessOperator(cluster.nodes, {"await-gossip": lambda: wait_until(has_joined)}).follow(plans)
+    restart(stray)
+    check_key_through(stack, *cluster.nodes)
 
 
 # -- healthy look-alikes ------------------------------------------------------------------------------------

@@ -1,8 +1,11 @@
 """Incidents of a primary with replicas, and of a group. A docstring names the public report, if there is one."""
 
 import itertools
+import json
+import os
 import re
 import shutil
+from unittest import mock
 
 import pytest
 
@@ -12,7 +15,9 @@ from support.systems.groups import GroupOfProcesses
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination, repeating
 from support.tools.manager import run_tool
-from support.tools.plans import ProcessOperator
+from support.tools.operator import shell_words
+from support.tools.plans import ProcessOperator, run_typed
+from support.tools.restarts import state_of
 from support.tools.system_incidents import (
     GOSSAMER,
     QUICK,
@@ -112,11 +117,39 @@ def test_a_replica_cannot_log_in(stack, product, settings, named, monkeypatch):
 
 
 @mainly_on(VALKEY)
-def test_a_primary_shows_the_replica_that_it_does_not_list(stack, product, monkeypatch):
+@pytest.mark.parametrize(("setting", "is_logged"), [("masterauth old", True), ("hz 10", False)])
+def test_a_primary_shows_the_replica_that_it_does_not_list(stack, product, setting, is_logged, monkeypatch):
     monkeypatch.setenv("REDISCLI_AUTH", "secret")
-    primary, _, is_hurt = log_out_replica(stack, product, "CONFIG SET masterauth old")
+    primary, replica, is_hurt = log_out_replica(stack, product, f"CONFIG SET {setting}")
     wait_until(is_hurt)
-    assert first_finding(primary)["kind"] == "masterauth"
+    _, (found, *_), [plan] = examination([at(primary)])
+    assert found["kind"] == "masterauth" and plan["steps"][is_logged]["action"] == {"name": "run-doctor"}, (
+        plan
+    )
+    assert not is_logged or b"client-info" in run_typed(shell_words(plan["steps"][0]["command"]))[1]
+
+
+@mainly_on(REDIS)
+@pytest.mark.parametrize("primary_has", ["no masterauth", "no user"])
+def test_the_advice_for_masterauth_keeps_the_login_of_a_masteruser(stack, product, primary_has):
+    user = ["--user", "sync", "on", ">own", "+psync", "+replconf", "+ping"]
+    primary, replica = replicated(stack, product, options=user)
+    do(replica, "CONFIG SET masteruser sync masterauth own requirepass secret")
+    do(primary, "ACL DELUSER sync" if primary_has == "no user" else "PING", "CONFIG SET requirepass secret")
+    for server in (primary, replica):
+        server.arguments += ["--requirepass", "secret"]
+    replica.arguments += ["--masteruser", "sync", "--masterauth", "own"]
+    with mock.patch.dict(os.environ, REDISCLI_AUTH="secret"):
+        document = json.loads(run_tool(["doctor", "--json", at(primary)])[1])
+        found = {each["where"]: each for each in document["findings"] if each["kind"] == "masterauth"}
+        assert found[at(primary)]["severity"] == "notice"  # nothing makes it a replica by itself
+        operator = ProcessOperator(values={"MASTERUSER_PASSWORD": "own", "PRIMARY_PASSWORD": "secret"})
+        for finding in found.values():
+            for command in re.findall("`(gossamer [^`]*)`", finding["remedy"]):
+                operator.type(command + " --yes" * ("config set" in command))
+        assert "[masterauth]" not in run_tool(["doctor", at(primary)])[1]
+        assert run_tool(["failover", at(primary), "--yes"])[0] == 0
+    assert state_of(replica)["masterauth"] == "own"
 
 
 @mainly_on(REDIS)
@@ -320,6 +353,7 @@ def check_ownership_is_asked_first(server, stranger, is_hurt):
     operator.follow(plans)
     assert not is_hurt()
     check_healthy([at(server)], is_hurt)
+    return plans
 
 
 @mainly_on(REDIS)
@@ -344,7 +378,7 @@ def test_a_hijacked_server_gets_its_data_back_from_a_backup(stack, product, tmp_
     operator = ProcessOperator([server], {"restrict-access": lambda: None}, {"BACKUP": str(backup)})
     operator.true_conditions |= {"foreign-primary", "has-backup"}
     operator.follow(plans)
-    assert server.value("KEYS", "*") == [b"key"]
+    assert sorted(server.value("KEYS", "*")) == [b"key", b"theirs"]  # a guess deletes nothing
 
 
 @mainly_on(VALKEY)
@@ -354,12 +388,14 @@ def test_a_hijacked_server_replicates_a_stranger_that_wants_a_login(stack, produ
     check_ownership_is_asked_first(server, stranger, is_hurt)
 
 
-@mainly_on(REDIS)
+@mainly_on(GOSSAMER)
 def test_a_hijacked_server_replicates_a_stranger_that_is_gone(stack, product):
     server, stranger, is_hurt = hijacked(stack, product)
     stranger.crash()
     do(server, f"REPLICAOF 127.0.0.1 {stranger.port}")
-    check_ownership_is_asked_first(server, stranger, is_hurt)
+    assert "BACKUP" not in str(
+        check_ownership_is_asked_first(server, stranger, is_hurt)
+    )  # it has its own data
 
 
 @mainly_on(VALKEY)

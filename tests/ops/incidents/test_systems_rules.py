@@ -41,6 +41,7 @@ OVERFLOWED_DISK = {"client_output_buffer_limit_disconnections": 3, "repl_backlog
             "repl-timeout 300",
         ),
         ({"client_output_buffer_limit_disconnections": 0}, "log says why"),
+        ({}, "Check whether the log of a:1"),  # an old release, which does not count overflows
         (OVERFLOWED_DISK, "repl-backlog-disk-size 4096mb"),
         (OVERFLOWED_DISK | {"repl_backlog_disk_error": "Input/output error"}, "a working disk"),
     ],
@@ -208,10 +209,9 @@ def test_a_primary_that_has_lost_its_id_is_saved_before_its_slots_are_assigned(h
 
     alerts = [*map(Readings().add_sample, follow_cluster(3, 3, view_of)[0])][-1].alerts
     [alert] = [each for each in alerts if each.kind in ("slots", "cluster-views")]
-    first, *_, last = [step for step in alert.steps if step.command]
-    assert "nodes.conf" in alert.why and first.command.arguments == ("SAVE",)
-    assert last.command.subcommand == "cluster fix" and last.loses
-    assert ("CLUSTER MEET h 1 10001" in alert.remedy()) != has_replica
+    first, last = alert.steps
+    assert "nodes.conf" in alert.why and first.command is None
+    assert last.command.subcommand == "cluster fix" and last.loses and last.is_alternative != has_replica
 
 
 def without_quorum(port, own_id, peers=()):

@@ -7,7 +7,7 @@ import pytest
 import redis
 
 from support.servers import free_port, wait_until
-from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup
+from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup, stays_down
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination
@@ -23,6 +23,7 @@ from support.tools.system_incidents import (
 )
 
 pytestmark = pytest.mark.processes
+LOGIN = {"SERVER_PASSWORD": PASSWORD}
 
 
 def watched(stack, product, sentinels=3, replicas=1, server_arguments=()):
@@ -136,10 +137,7 @@ def test_sentinels_cannot_log_in_to_each_other(stack, product, monkeypatch):
         return all(each.call("SENTINEL", "CKQUORUM", NAME).is_error for each in group.sentinels)
 
     names = ["each other", "sentinel-pass"]
-    by_hand = {"different-passwords": nothing}
-    check_incident(
-        Incident(target(group), is_hurt, "sentinel-login", names, {"SENTINEL_PASSWORD": "secret"}, by_hand)
-    )
+    check_incident(Incident(target(group), is_hurt, "sentinel-login", names, {"SENTINEL_PASSWORD": "secret"}))
 
 
 @mainly_on(REDIS)
@@ -148,11 +146,7 @@ def test_the_sentinels_name_a_replica(stack, product):
     group = watched(stack, product, 1)
     (primary, replica), sentinel = group.servers, group.sentinels[0]
     do(sentinel, f"SENTINEL REMOVE {NAME}", f"SENTINEL MONITOR {NAME} 127.0.0.1 {replica.port} 2")
-
-    def set_password():
-        do(sentinel, f"SENTINEL SET {NAME} auth-pass {PASSWORD}")
-
-    set_password()
+    do(sentinel, f"SENTINEL SET {NAME} auth-pass {PASSWORD}")
     is_hurt = writing(stack, [sentinel])
     check_incident(
         Incident(
@@ -160,7 +154,7 @@ def test_the_sentinels_name_a_replica(stack, product):
             is_hurt,
             "sentinel-primary",
             [at(replica), "is a replica", at(primary)],
-            by_hand={"needs-options": set_password},
+            LOGIN,
         )
     )
 
@@ -177,7 +171,7 @@ def test_one_sentinel_keeps_the_primarys_former_address(stack, product):
             writing(stack, [stale]),
             "sentinel-primary",
             [at(stale), "does not answer"],
-            by_hand={"needs-options": nothing},
+            LOGIN,
         )
     )
 
@@ -186,17 +180,48 @@ def test_one_sentinel_keeps_the_primarys_former_address(stack, product):
 def test_clients_ask_for_a_name_that_no_sentinel_knows(stack, product):
     group = watched(stack, product, 1, 0)
     is_hurt = writing(stack, group.sentinels, "orders")
-    values = {"HOST": "127.0.0.1", "PORT": str(group.servers[0].port)}
-    check_incident(
-        Incident(
-            target(group, "orders"),
-            is_hurt,
-            "sentinel-name",
-            ["orders", NAME],
-            values,
-            {"wrong-name": nothing, "needs-options": nothing},
-        )
-    )
+    assert "SENTINEL MONITOR" not in str(examination(target(group, "orders")))
+    arguments = [*target(group, "orders"), at(group.servers[0])]
+    check_incident(Incident(arguments, is_hurt, "sentinel-name", ["orders", NAME], LOGIN))
+
+
+@mainly_on(REDIS)
+def test_the_sentinels_keep_their_options_when_the_servers_have_moved(stack, product):
+    group = watched(stack, product, 2)
+    primary, replica = group.servers
+    do(primary, "SET moved 1")
+    for server in (replica, primary):
+        server.terminate()
+    configure(group, "failover-timeout", "654321 parallel-syncs 3 down-after-milliseconds 1000")
+    for sentinel in group.sentinels:
+        wait_until(lambda each=sentinel: "s_down" in each.states("SENTINEL", "REPLICAS", NAME)[0]["flags"])
+        wait_until(lambda each=sentinel: stays_down(each.state("SENTINEL", "MASTER", NAME)))
+    primary.port, replica.port = free_port(), free_port()
+    replica.arguments[-1] = str(primary.port)
+    for server in group.servers:
+        server.start()
+    replica.wait_for_info(master_link_status="up")
+    first = examination(target(group))[2][0]["steps"][0]
+    assert (first["action"], first["condition"]["name"]) == ({"name": "run-doctor"}, "primary-moved")
+
+    operator = ProcessOperator(values=LOGIN)
+    operator.true_conditions.add("primary-moved")
+    plans = examination([*target(group), at(primary)])[2]
+    assert str(plans).count("down-after-milliseconds 1000") == 2
+    operator.values["1000"] = str(PATIENT_MS)  # or a pause of the machine would start a failover
+    operator.follow(plans)
+    for server in (*group.sentinels, primary):
+        server.terminate()
+        server.start()
+    group.wait_ready()
+    for sentinel in group.sentinels:
+        state = sentinel.state("SENTINEL", "MASTER", NAME)
+        assert [state[name] for name in ("quorum", "failover-timeout", "parallel-syncs")] == [
+            "2",
+            "654321",
+            "3",
+        ]
+    assert not writing(stack, group.sentinels)() and primary.value("GET", "moved") == b"1"
 
 
 @mainly_on(VALKEY)
@@ -217,7 +242,7 @@ def test_a_replica_refuses_its_promotion(stack, product, arguments, named):
     wait_until(lambda: "errorstat_EXECABORT" in group.servers[1].info())
     _, (found, *_), plans = examination(target(group))
     assert found["kind"] == "sentinel-commands" and named in found["why"], found
-    ProcessOperator(values={"COMMAND": "CONFIG", "NEW-NAME": "HIDDEN"}).follow(plans)
+    ProcessOperator(values={"NEW-NAME": "HIDDEN"}).follow(plans)
     assert group.servers[1].value("ACL", "DRYRUN", "default", "SLAVEOF", "NO", "ONE") == b"OK"
 
 

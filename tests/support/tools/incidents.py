@@ -1,4 +1,4 @@
-"""Checks `gossamer doctor` on an incident: a client is hurt, the doctor names the cause, and its plan ends it for good."""
+"""Checks `gossamer doctor` on an incident: a client is hurt, it names the cause, and its plan ends it for good."""
 
 import json
 import re
@@ -30,7 +30,6 @@ class Incident:
     # One step can be a pair.
     by_hand: dict[str, Callable[[], object]] | tuple[str, Callable[[], object]] | None = None
     servers: Sequence[object] = ()  # those that the plan may start, stop or copy
-    conditions: Sequence[str] = ()  # those that hold, although they usually do not
     keys: int | None = None  # how many must remain, if not all that the best copies had
 
 
@@ -157,9 +156,7 @@ def check_incident(incident, running=repeating):
     text = " ".join(findings[0][part] for part in ("where", "text", "why", "who"))
     assert all(name in text for name in incident.names) and findings[0]["since"], findings[0]
     states = states_of(plans)
-    operator = ProcessOperator(incident.servers, incident.by_hand, incident.values)
-    operator.true_conditions |= set(incident.conditions)
-    operator.follow(plans)
+    ProcessOperator(incident.servers, incident.by_hand, incident.values).follow(plans)
     wait_until(lambda: not incident.is_hurt())
     with running(incident.is_hurt):
         _, findings, after = examination(incident.arguments)

@@ -15,7 +15,7 @@ from support.tools.restarts import put_on_command_line, started_at
 
 DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
 # The tasks that change nothing. No test's Sentinel has an option that it does not report.
-ONLY_LOOKING = ("check-address", "read-log", "copy-sentinel-files", "set-sentinel-options")
+ONLY_LOOKING = ("check-address", "correct-name", "read-log", "copy-sentinel-files", "set-sentinel-options")
 
 
 class Ways:

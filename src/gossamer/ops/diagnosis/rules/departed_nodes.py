@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import Final
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import Command, cli_command, tool_command
 from gossamer.ops.diagnosis import kinds
-from gossamer.ops.diagnosis.actions import Condition, CopyDirectory, RunDoctor, Stop, Task
+from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Stop, Task
 from gossamer.ops.diagnosis.best_copy import may_have_keys
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
-from gossamer.ops.diagnosis.recovery.role_steps import save_steps
+from gossamer.ops.diagnosis.recovery.role_steps import conditional_steps, save_steps
 from gossamer.ops.diagnosis.rule import system_rule
-from gossamer.ops.diagnosis.steps import REJOIN, SAVE, Step
+from gossamer.ops.diagnosis.steps import REJOIN, REPAIR, SAVE, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, request_steps
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import NodeSample
-
-UNKNOWN_SERVER: Final = "HOST:PORT"  # for the operator to replace
 
 
 def has_left(node: NodeSample) -> bool:
@@ -120,33 +117,31 @@ def lost_identity_finding(system: SystemWindow) -> Finding:
     owners = lost_owners(system)
     seed = min(address for address, view in system.cluster_views.items() if view.lost_owners)
     fix = tool_command("cluster fix", seed)
-    has_keys = Condition("has-keys", "If it has keys")
-    steps = [
-        Step(
-            "Find each server that is missing from the cluster (HOST and PORT below)",
-            Task("find-server"),
-            phase=SAVE,
-        ),
-        Step("Save them", cli_command(UNKNOWN_SERVER, "SAVE"), phase=SAVE, condition=has_keys),
-        Step(
-            "Copy the data directory of that server, which may have the only copy",
-            CopyDirectory(UNKNOWN_SERVER),
-            phase=SAVE,
-        ),
+    strays = [
+        node for other in system.other_systems("cluster") if len(other.nodes) == 1 for node in other.servers
     ]
+    saving = [step for node in filter(may_have_keys, strays) for step in save_steps(node)]
     if any(owners.values()):
+        text = "Find the server that the cluster has lost, and copy its data directory"
+        steps = saving if strays else [Step(text, Task("find-server"), phase=SAVE)]
         steps.append(Step("Promote its replica", fix, "the writes that the replica has not received"))
+    elif len(strays) == len(owners):
+        names = tuple(node.address for node in strays)
+        belongs = Condition("still-member", f"If {listed(names)} belongs to this cluster", names)
+        steps = [*saving, *conditional_steps(belongs, readmission_steps(system, seed, names), REPAIR)]
     else:
-        members = [node.address for node in system.servers]
-        for node_id in sorted(owners):  # `cluster forget` refuses an owner of slots
-            steps += request_steps(members, "Forget its old ID", "CLUSTER", "FORGET", node_id)
-        steps += [
-            Step("Let it join with its keys", meet_command(system, UNKNOWN_SERVER, seed)),
+        steps = [
             Step(
-                "Wait until CLUSTER NODES lists that server on every node, with slots if it has keys",
-                Task("await-gossip"),
+                "Run the doctor again with the address of each server that the cluster has lost too",
+                RunDoctor(),
             ),
-            Step("Assign the remaining slots", fix, "the keys of a server that has not joined yet"),
+            Step(
+                "Give its slots to the other nodes",
+                fix.with_arguments("--fix-with-unreachable-primaries"),
+                "all keys of that server, and of any other absent primary",
+                is_alternative=True,
+                condition=Condition("data-gone", "If it is gone for good"),
+            ),
         ]
     why = (
         f"Their owner {listed(sorted(owners))} has no address (noaddr), because its server has answered with a new "
@@ -155,41 +150,62 @@ def lost_identity_finding(system: SystemWindow) -> Finding:
     return uncovered_finding(system, why, steps, explains=("CLUSTERDOWN", "MOVED"))
 
 
+def readmission_steps(system: SystemWindow, seed: str, strays: Sequence[str]) -> list[Step]:
+    members, steps = [node.address for node in system.servers], list[Step]()
+    for node_id in sorted(lost_owners(system)):  # `cluster forget` refuses an owner of slots
+        steps += request_steps(members, "Forget its old ID", "CLUSTER", "FORGET", node_id)
+    return [
+        *steps,
+        *(Step(f"Let {each} join with its keys", meet_command(system, each, seed)) for each in strays),
+        Step(
+            "Wait until CLUSTER NODES lists it on every node, with the slots of its keys",
+            Task("await-gossip"),
+        ),
+        Step(
+            "Assign the remaining slots",
+            tool_command("cluster fix", seed),
+            "the keys of a server that has not joined yet",
+        ),
+    ]
+
+
 def lone_node_finding(system: SystemWindow, node: NodeSample) -> Finding:
     """The finding for a node that knows no other.
 
     It cannot tell whether it belongs to a cluster. With all slots it would be a second one, so no step assigns any.
     """
+    clusters = [each for each in system.other_systems("cluster") if len(each.nodes) > 1 and each.servers]
     if may_have_keys(node):
         why = "This node has keys, but knows no other node, as after the loss of its nodes.conf."
-        text = "Run the doctor on another node of its cluster, for the steps that let this one join again"
-        return uncovered_finding(system, why, [*save_steps(node), Step(text, RunDoctor())])
-    if node.slots:
+    elif node.slots:
         why = "This node has some slots, but has met no other node, as happens if the bus ports are closed."
         text = "Check that CLUSTER MEET was sent, and that the bus ports are open"
         return uncovered_finding(system, why, [Step(text, Task("check-network", node.address))])
-    why = (
-        "This node is empty and knows no other: it has lost its nodes.conf or was reset, or `gossamer cluster "
-        "create` has not run yet."
-    )
-    clusters = [each for each in system.other_systems("cluster") if any(peer.slots for peer in each.servers)]
+    else:
+        why = (
+            "This node is empty and knows no other: it has lost its nodes.conf or was reset, or the cluster was "
+            "never created (`gossamer cluster create`)."
+        )
+    steps = list(save_steps(node)) if may_have_keys(node) else []
     if len(clusters) != 1:
-        text = "Run the doctor again with this address and one of its cluster, for the command that adds it"
-        return uncovered_finding(system, why, [Step(text, RunDoctor())])
+        text = "Run the doctor again with this address and one of its cluster, for the commands that add it"
+        return uncovered_finding(system, why, [*steps, Step(text, RunDoctor())])
     [cluster] = clusters
-    seed = cluster.servers[0]
-    if ghost_count(cluster, seed):
+    if ghost_count(cluster, seed := cluster.servers[0]):
         why += f" The cluster of {seed.address} lists a node without an address, as such a restart leaves it."
-    return uncovered_finding(system, why, joining_steps(node, cluster))
+    return uncovered_finding(system, why, [*steps, *joining_steps(node, cluster)])
 
 
-def joining_steps(empty: NodeSample, cluster: SystemWindow) -> list[Step]:
-    """The steps that add an empty node to a cluster. `cluster add-node` needs one that is whole."""
+def joining_steps(node: NodeSample, cluster: SystemWindow) -> list[Step]:
+    """`cluster add-node` needs an empty node, and a cluster that is whole."""
     seed = cluster.servers[0].address
     if cluster.sample.uncovered_slots or not is_complete(cluster):
-        return [Step(f"Repair the cluster of {seed} first, and run the doctor again", RunDoctor())]
-    belongs = Condition("still-member", f"If it belongs to the cluster of {seed}", (empty.address,))
-    command = tool_command("cluster add-node", empty.address, seed, "--replica")
+        return [Step(f"Follow the plan for the cluster of {seed}, and run the doctor again", RunDoctor())]
+    if may_have_keys(node):
+        text = f"Check whether the cluster of {seed} has these keys, because only an empty node can be added"
+        return [Step(text, Task("check-keys", node.address))]
+    belongs = Condition("still-member", f"If it belongs to the cluster of {seed}", (node.address,))
+    command = tool_command("cluster add-node", node.address, seed, "--replica")
     return [Step("Add it as a replica", command, condition=belongs), *forget_ghosts_steps(cluster)]
 
 

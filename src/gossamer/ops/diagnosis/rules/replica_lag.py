@@ -73,7 +73,8 @@ class LagHistory:
 
     def lag_findings(self, node: NodeSample, sample: Sample) -> Iterator[Finding]:
         """A finding if the replica is far behind, or has fallen further behind with each sample."""
-        if (lag_bytes := lag_of(node, sample)) is None:
+        # Without a link, its offset says nothing about its speed. `cut-off` reports that state.
+        if node.status.is_link_down or (lag_bytes := lag_of(node, sample)) is None:
             self.lags.pop(node.address, None)
             return
         if lag_bytes > REPLICA_HARD_BYTES and not node.status.quorum.state:

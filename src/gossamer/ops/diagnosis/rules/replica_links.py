@@ -34,6 +34,7 @@ UNREACHABLE: Final = Kind(
 )
 
 STALL_MIN_S: Final = 1.5
+FIRST_CONNECTION_S: Final = 3  # after its start, a replica waits a second before it connects
 ATTEMPTS_MIN: Final = 3
 CONSEQUENCES: Final = (
     kinds.MIN_REPLICAS,
@@ -204,7 +205,9 @@ def pending_link(system: SystemWindow, node: NodeSample) -> Finding | None:
             system, node, NOTICE, kinds.CUT_OFF, text, why, steps, variant="loading", facts=(FullSync(),)
         )
     is_new = system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
-    if is_new and system.upstream_of(node) is not None:
+    uptime_s = node.number("uptime_in_seconds")
+    has_just_started = uptime_s is not None and uptime_s < FIRST_CONNECTION_S
+    if (is_new or has_just_started) and system.upstream_of(node) is not None:
         return link_finding(
             system, node, NOTICE, kinds.CUT_OFF, NO_LINK, f"It is connecting to {primary}.", steps
         )

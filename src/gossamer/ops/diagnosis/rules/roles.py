@@ -407,13 +407,16 @@ def refusing_replica(system: SystemWindow, node: NodeSample) -> Finding | None:
     severity, least = (CRITICAL, 2) if code == "READONLY" else (WARNING, 10)
     if system.errors(node, code) < least:
         return None
+    # Clients follow a failover with a delay, so its errors stay in the window for longer than the change of role.
+    counts = {each.fields.get(f"errorstat_{code}") for each in system.recent(node)}
+    is_passing = len(counts) == 1 or system.is_switching(node.shard)
     primary = system.primary_of(node)
     steps = [point_clients_step(primary)]
     if primary is not None and node.status.is_in_sync:
         command = tool_command("failover", primary.address, "--to", node.address)
         steps.append(Step(f"Have it hand over to {node.address}", command, is_alternative=True))
     return Finding(
-        NOTICE if system.has_new_role(node.shard) else severity,
+        NOTICE if is_passing else severity,
         kinds.READONLY,
         Place.of(node),
         "Clients write to a replica",

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from gossamer.base.limits import REPLICA_HARD_BYTES
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AddSentinels, AwaitSync, Condition, Start, Stop, Task
 from gossamer.ops.diagnosis.best_copy import successor_among
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
+from gossamer.ops.diagnosis.recovery.promotion import PassedOver
 from gossamer.ops.diagnosis.recovery.role_steps import bring_back_steps, sentinel_reset_steps, start_step
 from gossamer.ops.diagnosis.recovery.sentinel_steps import moved_primary_steps
 from gossamer.ops.diagnosis.rule import system_rule
@@ -26,6 +28,7 @@ from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed, request_steps
 from gossamer.ops.sampling.samples import DEAD, REPLICA, SENTINEL, SLOW, NodeSample
 from gossamer.ops.sampling.sentinel_views import (
+    LAST_OFFSET,
     NO_QUORUM,
     SentinelView,
     Watched,
@@ -134,9 +137,21 @@ def tolerated_s(view: SentinelView) -> float:
 
 
 def is_passed_over(system: SystemWindow, view: SentinelView, replica: Watched) -> bool:
-    """Whether we have seen a replica far behind for so long that Gossamer's Sentinel treats it as without a link."""
+    """Whether Gossamer's Sentinel treats a replica as without a link, because it has been far behind for long.
+
+    The Sentinel does not report since when. Either we have watched that, or the overdue failover shows it.
+    """
+    if "gossamer_version" not in view.sentinel.fields:
+        return False
     since = system.window.memory(LagHistory).far_behind_since.get(replica.address, system.now)
-    return "gossamer_version" in view.sentinel.fields and system.now - since > tolerated_s(view)
+    if system.now - since > tolerated_s(view):
+        return True
+    node, last = system.answering(replica.address), LAST_OFFSET.result(view.sentinel)
+    if node is None or not last or view.primary.seconds("o-down-time") <= FAILOVER_S:
+        return False
+    history, offset = last
+    is_behind = offset - (node.status.known_offset or offset) > REPLICA_HARD_BYTES
+    return is_behind and node.status.replication_id == history and not node.status.quorum.state
 
 
 def promotion_obstacle(system: SystemWindow, view: SentinelView, replica: Watched) -> str:
@@ -150,7 +165,7 @@ def promotion_obstacle(system: SystemWindow, view: SentinelView, replica: Watche
     if replica.is_down or "disconnected" in replica.flags:
         return "is not reachable for the Sentinels" if node else "does not answer at this address"
     if is_passed_over(system, view, replica):
-        return f"has been far behind for over {tolerated_s(view):.0f} s"
+        return "has stayed far behind, and Gossamer's Sentinels pass over such a replica"
     if node is None or not node.status.is_link_down or is_loading_data(system, node):
         return ""
     if (node.status.unlinked_s or 0) > tolerated_s(view):
@@ -222,6 +237,9 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
     named = system.nodes.get(address)
     if named is not None and named.state == SLOW and not named.is_hung:
         return
+    passed_over = tuple(
+        each.address for each in view.replicas if are_all_stuck and is_passed_over(system, view, each)
+    )
     steps = []
     if named is None or named.state != DEAD:
         steps.append(
@@ -240,6 +258,7 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
         explains=("READONLY", "MASTERDOWN"),
         leads_to=(kinds.DOWN, kinds.CUT_OFF, kinds.READONLY),
         variant="sentinel",
+        facts=(PassedOver(passed_over),),
     )
 
 
@@ -254,7 +273,4 @@ def failover_obstacle(system: SystemWindow, view: SentinelView, are_all_stuck: b
         )
     if state := next(filter(None, (each.fields.get("failover-state") for each in primaries)), ""):
         return f"The failover is in the state {state}."
-    why = "Their last attempt was aborted; their logs say why."
-    if "gossamer_version" in view.sentinel.fields:
-        why += " They do not promote a replica that was far behind, which only they can still tell."
-    return why
+    return "Their last attempt was aborted; their logs say why."

@@ -32,7 +32,6 @@ from gossamer.ops.diagnosis.rules.replica_links import replication_user_step
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow
 from gossamer.ops.diagnosis.window import Window
-from gossamer.ops.sampling.rows import total
 from gossamer.ops.sampling.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample
 
 SHORT_BACKLOG: Final = Kind(
@@ -92,18 +91,12 @@ def open_slots(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
         )
 
 
-def written_bytes_per_s(window: Window, node: NodeSample) -> float:
-    """The rate of a primary's replication stream: now, or on average since its start if that is higher."""
-    uptime_s, offset = node.number("uptime_in_seconds"), node.status.known_offset
-    # The offset outlives restarts and failovers, so it can be far more than this process has seen.
-    seen = total(node.number(f"total_net_repl_{way}_bytes") for way in ("input", "output"))
-    average = 0.0 if uptime_s is None or offset is None else min(offset, seen or offset) / max(1.0, uptime_s)
-    return max(average, window.evidence.written_bytes.get(node.address, 0.0))
-
-
 def short_backlog(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
-    """Check how long a replica may be absent before it needs a full synchronization."""
-    rate = written_bytes_per_s(system.window, primary)
+    """Check how long a replica may be absent before it needs a full synchronization.
+
+    Only the present rate counts: an average since the start would include bulk loads and full synchronizations.
+    """
+    rate = system.window.evidence.written_bytes.get(primary.address, 0.0)
     statuses = [each.status for each in system.shards[primary.shard] if each.role == REPLICA]
     kept = primary.status.kept_bytes_for(*statuses)
     if not primary.status.connected_replicas or not kept or rate * BACKLOG_MIN_S <= kept:

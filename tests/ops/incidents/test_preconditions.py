@@ -1,0 +1,120 @@
+"""A step that changes a server is printed only if its precondition was observed. The samples are made by hand."""
+
+import json
+
+import pytest
+
+from gossamer.ops.sampling.samples import REPLICA, SENTINEL
+from gossamer.ops.screens.readings import Readings
+from support.tools.made_fields import FULL, MB, alerts, calls, settings
+from support.tools.made_samples import down, node, sample
+
+LINKED = {"master_host": "a", "master_port": 1, "master_link_status": "up", "master_replid": "r"}
+KEYS = {"db0": "keys=5,expires=0"}
+
+
+def findings(nodes_at, seconds=range(3), kind="replication"):
+    readings = Readings()
+    for second in seconds:
+        made = sample(second, *nodes_at(second))
+        made.systems[0].kind, made.systems[0].primary_name = kind, "orders"
+        found = readings.add_sample(made).alerts
+    return {each.kind: each for each in found}
+
+
+def test_maxmemory_is_not_raised_beyond_the_memory_of_the_host():
+    assert "CONFIG SET" in alerts(FULL | {"total_system_memory": 1000 * MB})["memory"].remedy()
+    assert "CONFIG SET" not in alerts(FULL | {"total_system_memory": 25 * MB})["memory"].remedy()
+
+
+def test_a_small_cache_of_scripts_is_not_flushed():
+    states = ({"number_of_cached_scripts": count} for count in (400, 500))
+    assert "FLUSH" not in alerts(*states)["script-cache"].remedy()
+
+
+def test_notifications_are_not_enabled_for_patterns_that_are_unknown():
+    fields = {"pubsub_patterns": 1, "expired_keys": 1} | settings({"notify-keyspace-events": ""})
+    assert "CONFIG SET" not in alerts(fields)["notifications-off"].remedy()
+
+
+@pytest.mark.parametrize("mode", ["yes", "no"])
+def test_a_password_is_advised_only_if_protected_mode_is_on(mode):
+    fields = {"maxclients": 1000, "total_connections_received": 1}
+    fields |= settings({"protected-mode": mode, "requirepass": "(not set)"})
+    found = alerts(*(fields | {"rejected_connections": count} for count in (0, 5)))["protected-mode"]
+    assert ("set requirepass" in found.remedy()) == (mode == "yes")
+
+
+def test_a_replica_is_resynchronized_only_if_its_data_still_differs():
+    def steps(**fields):
+        replica = {"unexpected_error_replies": 1, **LINKED, **fields}
+        return findings(lambda _: [node(), node("b:1", REPLICA, **replica)])["diverged"].steps
+
+    _, compare, resynchronize = steps()
+    assert compare.command.subcommand == "compare" and resynchronize.condition
+    assert not [step for step in steps(gossamer_version="1") if step.loses]
+
+
+def sentinel(fields, **primary):
+    seen = {"name": "orders", "ip": "a", "port": "1", "runid": "a:1", "flags": "master", "quorum": "1"}
+    seen |= {"down-after-milliseconds": "1000", **primary}
+    replica = {"ip": "b", "port": "1", "flags": "slave", "slave-priority": "100"}
+    return node("s:1", SENTINEL, 0, probe_sentinel_view=json.dumps([seen, [replica], []]), **fields)
+
+
+@pytest.mark.parametrize(
+    ("fields", "seconds", "is_passed_over"),
+    [({"gossamer_version": "1"}, 12, True), ({"gossamer_version": "1"}, 6, False), ({}, 12, False)],
+)
+def test_gossamers_sentinel_passes_over_a_replica_that_stays_far_behind(fields, seconds, is_passed_over):
+    def nodes(second):
+        primary = node(master_replid="r", master_repl_offset=300 * MB + second)
+        return primary, node("b:1", REPLICA, **LINKED, slave_repl_offset=second), sentinel(fields)
+
+    found = findings(nodes, range(seconds + 1), "sentinel")
+    assert ("no-candidate" in found) == is_passed_over and ("Sentinels" in found["lag"].why) == bool(fields)
+    assert not is_passed_over or found["no-candidate"].remedy() == "Wait until b:1 has caught up."
+
+
+def test_a_replica_far_behind_a_dead_primary_is_not_promoted_through_the_sentinel_that_refuses_it():
+    def nodes(_):
+        unlinked = LINKED | KEYS | {"master_link_status": "down", "master_link_down_since_seconds": 20}
+        fields = {"gossamer_version": "1", "probe_sentinel_offset": json.dumps(["r", 300 * MB])}
+        dead = {
+            "flags": "master,s_down,o_down",
+            "s-down-time": "19000",
+            "o-down-time": "18000",
+            "last-ok-ping-reply": "20000",
+        }
+        return down(), node("b:1", REPLICA, **unlinked, slave_repl_offset=1), sentinel(fields, **dead)
+
+    found = findings(nodes, kind="sentinel")["failover-blocked"]
+    [promotion] = [
+        step.command for step in found.steps if step.command and step.command.subcommand == "failover"
+    ]
+    assert "far behind" in found.why and promotion.server == "b:1"
+
+
+# -- ordinary days ------------------------------------------------------------------------------------------
+
+
+def test_writes_to_a_replica_that_have_stopped_are_a_notice():
+    def nodes(second):
+        errors = calls("set", 0) | {"errorstat_READONLY": f"count={min(second, 1) * 4}"}
+        return node(), node("b:1", REPLICA, **LINKED, **errors)
+
+    assert findings(nodes, range(9))["readonly"].severity == "notice"
+
+
+def test_a_replica_in_its_full_synchronization_has_no_growing_lag():
+    def nodes(second):
+        syncing = LINKED | {"master_link_status": "down", "master_sync_in_progress": 1}
+        return node(master_repl_offset=second * MB), node("b:1", REPLICA, **syncing, slave_repl_offset=1)
+
+    assert "lag" not in findings(nodes, range(6))
+
+
+@pytest.mark.parametrize(("uptime_s", "severity"), [(0, "notice"), (60, "warning")])
+def test_a_replica_has_a_moment_to_connect_after_its_start(uptime_s, severity):
+    replica = LINKED | {"master_link_status": "down", "uptime_in_seconds": uptime_s}
+    assert findings(lambda _: [node(), node("b:1", REPLICA, **replica)], [0])["cut-off"].severity == severity
