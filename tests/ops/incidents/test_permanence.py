@@ -74,7 +74,8 @@ def test_a_change_is_saved_in_the_way_that_the_server_allows():
 
 
 def test_a_setting_that_only_protects_the_files_during_a_recovery_is_not_saved():
-    before = {"config_file": "", "db0": "keys=5000,expires=0", "rdb_saves": 1} | settings({"save": "60 1"})
+    before = {"config_file": "", "db0": "keys=5000,expires=0", "rdb_saves": 1} | calls("set", 5000)
+    before |= settings({"save": "60 1"})
     remedy = alerts(before, before | {"db0": "keys=0,expires=0"} | calls("flushdb", 1))["flushed"].remedy()
     assert "CONFIG SET save ''" in remedy and "Change save" not in remedy
 

@@ -4,9 +4,10 @@ import json
 
 import pytest
 
+from gossamer.ops.sampling.key_survey import Group
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL
 from gossamer.ops.screens.readings import Readings
-from support.tools.made_fields import FULL, MB, alerts, calls, settings
+from support.tools.made_fields import FULL, MB, alerts, calls, settings, surveyed
 from support.tools.made_samples import down, node, sample
 
 LINKED = {"master_host": "a", "master_port": 1, "master_link_status": "up", "master_replid": "r"}
@@ -53,6 +54,12 @@ def test_a_replica_is_resynchronized_only_if_its_data_still_differs():
     _, compare, resynchronize = steps()
     assert compare.command.subcommand == "compare" and resynchronize.condition
     assert not [step for step in steps(gossamer_version="1") if step.loses]
+
+
+@pytest.mark.parametrize(("idle_s", "request_name"), [(10, "XINFO"), (3600, "XAUTOCLAIM")])
+def test_entries_are_not_taken_from_a_consumer_that_may_be_at_work(idle_s, request_name):
+    group = Group(0, "s", "g", 0, 200)._replace(idle_s=idle_s)
+    assert request_name in alerts(surveyed(groups=[group]))["consumer-group"].remedy()
 
 
 def sentinel(fields, **primary):

@@ -159,7 +159,7 @@ def test_the_full_synchronization_overflows_its_buffer(stack, product):
     primary = stack.enter_context(ServerProcess(product, [*QUICK, *limits, "--rdb-key-save-delay", "100000"]))
     client = client_of(stack, primary)
     client.mset(dict.fromkeys("abcde", 1))
-    stack.enter_context(repeating(lambda: client.set("large", b"x" * 100_000), 0.02))
+    stack.enter_context(repeating(failing(lambda: client.set("large", b"x" * 100_000)), 0.02))
     options = ["--replicaof", "127.0.0.1", str(primary.port), "--replica-serve-stale-data", "no"]
     if product == REDIS:
         options += ["--repl-rdb-channel", "no"]  # with it, the replica has the buffer

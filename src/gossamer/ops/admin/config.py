@@ -24,7 +24,7 @@ from gossamer.ops.admin.durability import DurabilitySwitch
 from gossamer.ops.admin.group_files import MemberFiles, member_files, report_files
 from gossamer.ops.admin.group_members import GROUP_MEMBERS, GroupSwitch
 from gossamer.ops.admin.named_servers import add_named
-from gossamer.ops.admin.replication_login import stale_logins
+from gossamer.ops.admin.replication_login import stale_logins, user_in
 from gossamer.ops.admin.served_certificates import ServedCertificates
 from gossamer.ops.common.advice import target_text
 from gossamer.ops.common.amounts import number_of
@@ -293,9 +293,11 @@ def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, w
         if not status_of(server).quorum.has_member_key
     }
     command = tool_command("config set", target_text(target), "masterauth", NEW_PASSWORD)
+    advice = f"Run {session.printer.quoted(command)}."
+    if any(map(user_in, settings.values())):  # that command would replace the password of the masteruser
+        advice = f"Run {session.printer.quoted(tool_command('doctor', target_text(target)))} for the repair."
     warnings = [
-        f"{stale} Run {session.printer.quoted(command)}."
-        for stale in stale_logins(system.shards, settings, target.access, session.connect)
+        f"{stale} {advice}" for stale in stale_logins(system.shards, settings, target.access, session.connect)
     ]
     if "requirepass" in wanted and system.sentinels:
         name = system.sentinel_name

@@ -20,7 +20,7 @@ from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, with_alternatives
 from gossamer.ops.diagnosis.system_view import NAMED_MAX, listed
-from gossamer.ops.diagnosis.window import Window
+from gossamer.ops.diagnosis.window import WINDOW_S, Window
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 
@@ -28,6 +28,8 @@ ROLE: Final = "replicaof"
 REWRITE: Final = ("CONFIG", "REWRITE")
 SAVE_USERS: Final = ("ACL", "SAVE")
 BY_HAND: Final = ()
+
+Choice = tuple[Step, ...]  # a step and its alternatives
 
 
 class Changed(NamedTuple):
@@ -78,8 +80,9 @@ class Keeper:
         return {
             change.server
             for finding in self.findings
-            for change, count in self.change_counts(finding).items()
-            if count == 1 and self.node_at(change.server).info.get("config_file")
+            for _, changes in self.lasting_changes(finding)
+            for change in changes
+            if self.node_at(change.server).info.get("config_file")
         }
 
     def node_at(self, address: str) -> NodeSample:
@@ -104,6 +107,20 @@ class Keeper:
             return [Changed(each, name, True) for each in self.data_servers.get(system, ()) for name in names]
         return [Changed(action.server, name) for name in self.requested_directives(action)]
 
+    def undoes_unsaved_change(self, change: Changed, step: Step) -> bool:
+        """Whether a step restores the value from before a CONFIG SET that we have watched, and nobody has saved."""
+        node = self.node_at(change.server)
+        recent = self.window.settings.recent.get(node.address, {}).get(change.directive)
+        if (
+            recent is None
+            or step.command is None
+            or step.command.arguments[-2:] != (change.directive, recent.old)
+        ):
+            return False
+        return (node.number("uptime_in_seconds") or 0) > node.at - recent.at + WINDOW_S and not has_rewritten(
+            node
+        )
+
     def requested_directives(self, command: Command) -> list[str]:
         request = command.arguments[command.request_start() :]
         rights = command.rights() if command.subcommand == "cli" else ()
@@ -116,34 +133,28 @@ class Keeper:
         is_promotion = request[1:] == ("NO", "ONE")
         return [] if is_promotion and not may_start_as_replica(self.node_at(command.server)) else [ROLE]
 
-    def change_counts(self, finding: Finding) -> Counter[Changed]:
-        """In how many of a finding's choices each change occurs."""
-        return Counter(
-            change
-            for choice in with_alternatives(finding.steps)
-            for change in {change for step in choice for change in self.changes(step, finding)}
-        )
-
-    def lasting_changes(self, finding: Finding) -> Iterator[tuple[tuple[Step, ...], list[Changed]]]:
+    def lasting_changes(
+        self, finding: Finding, rewritten: Collection[str] = ()
+    ) -> list[tuple[Choice, list[Changed]]]:
         """Each choice of a finding, with those of its changes that have to be saved.
 
-        A setting that is changed twice is back at its former value, which needs saving only if another step may have
-        saved the temporary one.
+        A directive that is changed twice under one condition is back at its former value. That needs saving only if
+        the plan may have `rewritten` the server's file in between.
         """
-        counts = self.change_counts(finding)
-        left = counts.copy()
-        for choice in with_alternatives(finding.steps):
-            changes = list(dict.fromkeys(each for step in choice for each in self.changes(step, finding)))
-            left.subtract(changes)
-            yield (
-                choice,
-                [
-                    each
-                    for each in changes
-                    if not left[each]
-                    if counts[each] == 1 or each.directive in (ROLE, USERS) or each.server in self.rewritten
-                ],
-            )
+        choices = [
+            (choice, list(dict.fromkeys(each for step in choice for each in self.changes(step, finding))))
+            for choice in with_alternatives(finding.steps)
+        ]
+        counts = Counter((each, choice[0].condition) for choice, changes in choices for each in changes)
+
+        def is_lasting(step: Step, change: Changed) -> bool:
+            may_be_saved = step.phase >= PREVENT and change.server in rewritten
+            is_temporary = counts[change, step.condition] > 1 or self.undoes_unsaved_change(change, step)
+            return not is_temporary or change.directive == USERS or may_be_saved
+
+        return [
+            (choice, [each for each in changes if is_lasting(choice[0], each)]) for choice, changes in choices
+        ]
 
     # -- how it is kept ---------------------------------------------------------------------------------------
 
@@ -173,7 +184,7 @@ class Keeper:
     def completed(self, finding: Finding) -> Finding:
         if not any(self.changes(step, finding) for step in finding.steps):
             return finding
-        choices = list(self.lasting_changes(finding))
+        choices = self.lasting_changes(finding, self.rewritten)
         # Changes that share their phase and condition are saved together, after the last of them.
         groups: dict[tuple[int, Condition | None], list[Changed]] = {}
         last = {}
@@ -233,11 +244,14 @@ def saving_steps(request: Sequence[str], changes: Sequence[Changed]) -> list[Ste
     ]
 
 
+def has_rewritten(node: NodeSample) -> bool:
+    """Whether it may have rewritten its file since its start. Redis 6.2 does not count subcommands."""
+    return successes(node, ("config|rewrite", "config")) > 0
+
+
 def may_start_as_replica(node: NodeSample) -> bool:
     """Whether a replica's role may be in its configuration: it has not been given at runtime, or was saved since."""
-    is_unsaved = successes(node, ("replicaof", "slaveof")) and not successes(
-        node, ("config|rewrite", "config")
-    )
+    is_unsaved = successes(node, ("replicaof", "slaveof")) and not has_rewritten(node)
     return node.status.is_replica and not is_unsaved
 
 

@@ -114,8 +114,13 @@ def fault_of(server: Server, group: Group) -> GroupFault | None:
 def claim_step(server: Server, group: Group) -> Step:
     names = (each.encode("latin-1").decode("utf-8", "surrogateescape") for each in (group.stream, group.name))
     database = ("-n", group.database) if group.database else ()
-    idle_ms = 1000 * (STUCK_S if group.idle_s >= STUCK_S else LATE_S)
+    if (
+        group.idle_s < STUCK_S
+    ):  # a slow consumer may still be at work, and a claim would have its entries done twice
+        return Step(
+            "Check whether their consumers still run", server.cli(*database, "XINFO", "CONSUMERS", *names)
+        )
     return Step(
         f"Give the entries to a running CONSUMER, {LONG} at a time",
-        server.cli(*database, "XAUTOCLAIM", *names, "CONSUMER", idle_ms, 0, "COUNT", LONG, "JUSTID"),
+        server.cli(*database, "XAUTOCLAIM", *names, "CONSUMER", 1000 * STUCK_S, 0, "COUNT", LONG, "JUSTID"),
     )

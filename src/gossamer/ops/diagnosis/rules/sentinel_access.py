@@ -25,9 +25,9 @@ from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed, request_steps
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.acl_log import denials
-from gossamer.ops.sampling.replication_settings import SETTINGS
 from gossamer.ops.sampling.samples import NodeSample
 from gossamer.ops.sampling.sentinel_views import SentinelView, Watched
+from gossamer.ops.sampling.setting_changes import ALL_SETTINGS
 
 SENTINEL_PASSWORD: Final = Secret("SENTINEL_PASSWORD")
 PROMOTION_COMMANDS: Final = ("multi", "slaveof", "replicaof", "config|rewrite", "client|kill")
@@ -194,12 +194,12 @@ def refused_promotion_finding(system: SystemWindow, replica: NodeSample) -> Find
     if denied:
         cause = f"It denies {listed(denied)} to the Sentinels' user."
         steps = grant_steps(system.servers)
-    elif "unknown command" in SETTINGS.refusal(replica):
+    elif "unknown command" in ALL_SETTINGS.refusal(replica):
         cause = "CONFIG is renamed or disabled there (rename-command)."
         request = ("SENTINEL", "SET", system.sample.primary_name, "rename-command", "CONFIG", "NEW-NAME")
         steps = request_steps(sentinel_addresses(system.sentinel_views), "Set the new name", *request)
     else:
-        cause = "SLAVEOF, CLIENT or CONFIG may be renamed or disabled there."
+        cause = "SLAVEOF, CLIENT or CONFIG may be renamed or disabled there (rename-command)."
         text = f"Compare the rename-command lines of {replica.address} with those in the Sentinels' files"
         steps = (Step(text, Task("check-settings", replica.address)),)
     return Finding(
