@@ -104,7 +104,8 @@ def acl(arguments: Arguments) -> None:
     names = " ".join(arguments.subcommand).split()
     needs = needs_of(names)
     if arguments.sentinel:
-        needs = ON_SENTINELS.split() + (["sentinel|failover"] if "failover" in needs else [])
+        also = {"failover": "sentinel|failover", "client|list": "client|list"}
+        needs = ON_SENTINELS.split() + [also[each] for each in also if each in needs]
     if arguments.bless:
         needs += protection_needs(needs)
     elif protection_needs(needs) and sys.stderr.isatty():
