@@ -83,14 +83,23 @@ def test_a_setting_that_only_protects_the_files_during_a_recovery_is_not_saved()
 def tasks_in_the_rules():
     """The text of each step that is built with a plain Task, which counts as changing no setting."""
     for path in Path(diagnosis.__file__).parent.rglob("*.py"):
-        for call in ast.walk(ast.parse(path.read_text())):
-            if isinstance(call, ast.Call) and ast.unparse(call.func) == "Step" and len(call.args) > 1:
-                if ast.unparse(call.args[1]).startswith("Task("):
-                    yield ast.unparse(call.args[0])
+        nodes = [
+            each for each in ast.walk(ast.parse(path.read_text())) if isinstance(each, ast.Call | ast.Assign)
+        ]
+        assigned = {}
+        for each in sorted(nodes, key=lambda each: each.lineno):
+            if isinstance(each, ast.Assign):
+                assigned[ast.unparse(each.targets[0])] = ast.unparse(each.value)
+            elif ast.unparse(each.func) == "Step" and len(each.args) > 1:
+                text, action = (assigned.get(word, word) for word in map(ast.unparse, each.args[:2]))
+                if action.startswith("Task("):
+                    yield text
 
 
 def test_a_task_that_changes_a_setting_or_a_user_is_declared_as_a_change():
     names = "|".join(each.name for each in DIRECTIVES)
-    change = re.compile(rf"CONFIG SET|ACL SETUSER|(?i:\b(set|raise|lower|correct)) `?({names})\b(?!-)")
+    change = re.compile(
+        rf"CONFIG SET|ACL SETUSER|(?i:\b(set|raise|lower|correct)( its| the)?) `?({names})\b(?!-)"
+    )
     texts = list(tasks_in_the_rules())
     assert len(texts) > 50 and not list(filter(change.search, texts))

@@ -130,8 +130,8 @@ class Keeper:
             return [USERS]
         if rights != ("replicaof",):
             return []
-        is_promotion = request[1:] == ("NO", "ONE")
-        return [] if is_promotion and not may_start_as_replica(self.node_at(command.server)) else [ROLE]
+        names_primary = str(request[-1]).isdecimal()
+        return [ROLE] if names_primary or may_start_as_replica(self.node_at(command.server)) else []
 
     def lasting_changes(
         self, finding: Finding, rewritten: Collection[str] = ()

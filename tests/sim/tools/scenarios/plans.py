@@ -74,7 +74,7 @@ class EmptyPrimary(DeadPrimary):
     def placeholders(self):
         is_replaced = any(each.info().get("role") == "master" for each in self.systems[0].servers[1:])
         password = "old" if is_replaced else "new"
-        return {"PRIMARY_PASSWORD": password, "CLIENT_PASSWORD": "old", "USER": "replication"}
+        return {"MASTERUSER_PASSWORD": password, "CLIENT_PASSWORD": "old"}
 
     def break_system(self, primary, *_):
         self.models[0].stop()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from gossamer.ops.common.commands import Secret, cli_command
+from gossamer.ops.common.reports import NO_INFO
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import lacks_most_keys
 from gossamer.ops.diagnosis.recovery.role_steps import LEAVE_PLAN, conditional_steps
@@ -30,7 +31,7 @@ def watch_steps(system: SystemWindow, sentinel: str, primary: NodeSample) -> lis
     """Make a Sentinel watch a primary, with the options that it has now, or else with those of another."""
     name, views = system.sample.primary_name, system.sentinel_views
     model = min(views, key=lambda view: view.sentinel.address != sentinel, default=None)
-    reported = model.primary.fields if model else {}
+    reported = model.primary.fields if model else NO_INFO
     quorum = reported.get("quorum") or len(system.sentinels) // 2 + 1
     monitor = cli_command(sentinel, "SENTINEL", "MONITOR", name, *host_and_port(primary.address), quorum)
     steps = [Step(f"Have {sentinel} watch {primary.address}", monitor)]

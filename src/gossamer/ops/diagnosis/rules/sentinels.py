@@ -168,7 +168,7 @@ def is_out_of_reach(system: SystemWindow, watched: Watched) -> bool:
 
 
 def distant_primary_finding(system: SystemWindow, address: str) -> Finding:
-    text = "Open the firewall, or correct the address in sentinel monitor and replica-announce-ip"
+    text = "Check the firewall, and the address in sentinel monitor and replica-announce-ip"
     return Finding(
         CRITICAL,
         ANNOUNCED,
@@ -255,7 +255,7 @@ def flagged_primary_finding(
 
 def sentinel_address_step(announced: str, reached: str) -> Step:
     """The step for a Sentinel that answers at another address than it announces."""
-    text = f"Correct the announce-ip and announce-port of {reached}, or open {announced} in the firewall"
+    text = f"Check the announce-ip and announce-port of {reached}, and the firewall before {announced}"
     return Step(text, Task("correct-address", reached))
 
 
@@ -285,7 +285,7 @@ def announced_replicas(system: SystemWindow) -> Iterator[Finding]:
         node = system.nodes.get(address)
         silences_s = [each.silent_s for each in watched if each.address == address]
         if node and silences_s and system.is_unreachable(node) and min(silences_s) > 2 * STALL_MIN_S:
-            text = f"Correct the replica-announce-ip and -port of {address}, or open the firewall"
+            text = f"Check the replica-announce-ip and -port of {address}, and its firewall"
             yield Finding(
                 WARNING,
                 ANNOUNCED,
