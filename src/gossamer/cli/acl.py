@@ -17,7 +17,7 @@ from gossamer.ops.common.console import print_error
 
 ON_SENTINELS: Final = (
     "info sentinel|master sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
-    "sentinel|ckquorum sentinel|myid"
+    "sentinel|ckquorum sentinel|myid sentinel|info-cache"
 )
 HELLO_RULE: Final = "&__sentinel__:hello"
 # Redis 7.0 refuses a rule that names CLIENT NO-TOUCH. So all of CLIENT is granted, minus these subcommands.

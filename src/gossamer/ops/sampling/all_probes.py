@@ -29,5 +29,6 @@ PROBES: Final[tuple[Probe, ...]] = (
     sentinel_views.VIEW,
     sentinel_views.QUORUM,
     sentinel_views.OWN_ID,
+    sentinel_views.LAST_OFFSET,
     STANDBY,
 )

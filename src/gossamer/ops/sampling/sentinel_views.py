@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.base.info import is_numbered
 from gossamer.ops.common.client import Reply, address_in, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.reports import Info
@@ -98,6 +100,25 @@ VIEW: Final = Opinion("sentinel_view", "what the Sentinels see", view_requests, 
 QUORUM: Final = Opinion(
     "sentinel_quorum", "the Sentinels' quorum", quorum_requests, lambda replies: text_of(replies[0])
 )
+
+
+def cache_requests(question: Question) -> list[Request]:
+    """Only Gossamer's Sentinel judges a replica by this offset, and a primary that answers reports it itself."""
+    info, name = question.info, question.primary_name
+    watched = (info.parts(field) for field in info if is_numbered(field, "master"))
+    is_down = any(each.get("name") == name and each.get("status") != "ok" for each in watched)
+    return [("SENTINEL", "INFO-CACHE", name)] if is_down and "gossamer_version" in info else []
+
+
+def cache_digest(replies: Sequence[Reply]) -> object:
+    """The replication ID and the offset in the primary's last INFO, which is the first of the reply."""
+    members = [member for listed in as_list(replies[0])[1:2] for member in as_list(listed)]
+    text = "".join(text_of(part) for member in members[:1] for part in as_list(member)[1:] if part)
+    found = re.search(r"master_replid:(\w+).*?master_repl_offset:(\d+)", text, re.DOTALL)
+    return [found[1], int(found[2])] if found else None
+
+
+LAST_OFFSET: Final = Probe("sentinel_offset", "the dead primary's last offset", cache_requests, cache_digest)
 
 
 def sentinel_view(node: NodeSample) -> SentinelView | None:
