@@ -89,6 +89,7 @@ def test_a_backlog_is_measured_in_seconds() -> None:
     pair = node("a:1", PRIMARY), node("b:1", REPLICA)
     assert "short-backlog" not in findings(*pair, written_bytes=1 * MB)
     found = findings(*pair, written_bytes=8 * MB)["short-backlog"]
+    assert found.severity == "notice"  # the rate may be that of a burst
     assert found.text == "The backlog lasts 8 s" and "maxmemory (100.0 MiB) has no room" in found.why
     for limit, minutes, size in ((0, 5, "2400mb"), (4000 * MB, 2, "1000mb")):
         advice = f"last {minutes} min: `gossamer config set a:1 repl-backlog-size {size}`"

@@ -4,10 +4,11 @@ import json
 
 import pytest
 
+from gossamer.ops.common.reports import Info
 from gossamer.ops.sampling.key_survey import Group
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL
 from gossamer.ops.screens.readings import Readings
-from support.tools.made_fields import FULL, MB, alerts, calls, settings, surveyed
+from support.tools.made_fields import FULL, MB, alerts, calls, examined, settings, surveyed
 from support.tools.made_samples import down, node, sample
 
 LINKED = {"master_host": "a", "master_port": 1, "master_link_status": "up", "master_replid": "r"}
@@ -125,3 +126,25 @@ def test_a_replica_in_its_full_synchronization_has_no_growing_lag():
 def test_a_replica_has_a_moment_to_connect_after_its_start(uptime_s, severity):
     replica = LINKED | {"master_link_status": "down", "uptime_in_seconds": uptime_s}
     assert findings(lambda _: [node(), node("b:1", REPLICA, **replica)], [0])["cut-off"].severity == severity
+
+
+def test_a_replica_waits_for_the_synchronization_of_its_own_primary():
+    def nodes(_):
+        syncing = LINKED | {"master_link_status": "down", "master_sync_in_progress": 1}
+        waiting = LINKED | {"master_host": "b", "master_link_status": "down"}
+        return node(), node("c:1", REPLICA, **waiting), node("b:1", REPLICA, **syncing)
+
+    readings = Readings()
+    found = [readings.add_sample(sample(second, *nodes(second))).alerts for second in range(3)][-1]
+    assert {each.severity for each in found if each.kind == "cut-off"} == {"notice"}
+
+
+def test_slot_commands_that_a_replica_could_not_replay_are_no_divergence():
+    replica = LINKED | {"unexpected_error_replies": 7} | calls("cluster|setslot", 9, failed=7)
+    assert "diverged" not in findings(lambda _: [node(), node("b:1", REPLICA, **replica)])
+
+
+def test_an_evicting_cache_needs_no_persistence():
+    cache = {"maxmemory": 100 * MB, "maxmemory_policy": "allkeys-lru"}
+    risks = examined(cache, settings={"a:1": Info({"save": "", "appendonly": "no"})}).risks
+    assert [each.severity for each in risks if each.kind == "persistence-off"] == ["notice"]

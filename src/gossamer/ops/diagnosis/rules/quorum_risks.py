@@ -12,7 +12,9 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import cli_command, file_command, tool_command
 from gossamer.ops.diagnosis.actions import (
+    USERS,
     AddReplicas,
+    Change,
     Condition,
     CopyDirectory,
     DeleteFiles,
@@ -90,6 +92,7 @@ def group_risks(system: SystemWindow, shard: Sequence[NodeSample]) -> Iterator[F
     )
     for differing, address in {status.differing: address for address, status in members.items()}.items():
         if differing:
+            directives = tuple(USERS if name.startswith("user") else name for name in differing.split())
             text = "Choose for the group: send ACL SETUSER, ACL DELUSER or CONFIG SET to any member"
             yield Finding(
                 WARNING,
@@ -97,7 +100,7 @@ def group_risks(system: SystemWindow, shard: Sequence[NodeSample]) -> Iterator[F
                 system.place(address),
                 f"The members differ in {differing}",
                 "They differed when they began to share users and settings, so each has kept its own.",
-                steps=[Step(text, Task("choose-shared-values"))],
+                steps=[Step(text, Change("choose-shared-values", directives=directives))],
                 variant=differing,
             )
     for address, status in members.items():

@@ -207,7 +207,8 @@ def pending_link(system: SystemWindow, node: NodeSample) -> Finding | None:
     is_new = system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
     uptime_s = node.number("uptime_in_seconds")
     has_just_started = uptime_s is not None and uptime_s < FIRST_CONNECTION_S
-    if (is_new or has_just_started) and system.upstream_of(node) is not None:
+    upstream = system.upstream_of(node)
+    if upstream is not None and (is_new or has_just_started or upstream.status.is_syncing):
         return link_finding(
             system, node, NOTICE, kinds.CUT_OFF, NO_LINK, f"It is connecting to {primary}.", steps
         )
@@ -498,7 +499,9 @@ def unapplied_data(system: SystemWindow) -> Iterator[Finding]:
 
 
 def divergence(node: NodeSample) -> Finding | None:
-    count = node.number("unexpected_error_replies")
+    # A Valkey replica cannot replay a SETSLOT that names a node which has left since. That changes no key.
+    harmless = part_of(node.fields.get("cmdstat_cluster|setslot", ""), "failed_calls")
+    count = max(0, (node.number("unexpected_error_replies") or 0) - harmless)
     if reason := node.status.divergence:
         severity, why = (
             CRITICAL,

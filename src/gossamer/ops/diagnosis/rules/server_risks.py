@@ -12,6 +12,7 @@ from gossamer.ops.common.targets import parse_address
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.key_counts import evicts_any_key
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
 from gossamer.ops.diagnosis.risks import (
     USE_DOCTOR_USER,
@@ -105,7 +106,8 @@ def persistence_off(server: Server) -> Iterator[Finding]:
         why = "Persistence is off: it restarts without data, and its replicas copy that."
         alternative = Step("Disable automatic restarts", Task("disable-restarts"), is_alternative=True)
     else:
-        severity, text = WARNING, "Persistence is off"
+        # The owner of a cache that may evict any key accepts their loss.
+        severity, text = NOTICE if evicts_any_key(node) else WARNING, "Persistence is off"
         why = "A restart loses all keys that no other server has."
         alternative = ignore_step(PERSISTENCE_OFF, Condition("cache", "If it is a cache"))
     steps = server_setting_steps(server, "Turn the AOF on", "appendonly", "yes", alternative)

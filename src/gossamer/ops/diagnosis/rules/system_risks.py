@@ -94,7 +94,8 @@ def open_slots(system: SystemWindow, node: NodeSample) -> Iterator[Finding]:
 def short_backlog(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
     """Check how long a replica may be absent before it needs a full synchronization.
 
-    Only the present rate counts: an average since the start would include bulk loads and full synchronizations.
+    Only the present rate counts: an average since the start would include bulk loads and full synchronizations. Even
+    that may be a burst, so this is a notice. `backlog` warns once a replica has really needed more.
     """
     rate = system.window.evidence.written_bytes.get(primary.address, 0.0)
     statuses = [each.status for each in system.shards[primary.shard] if each.role == REPLICA]
@@ -120,7 +121,7 @@ def short_backlog(system: SystemWindow, primary: NodeSample) -> Iterator[Finding
         directive = primary.status.backlog_directive_for(*statuses)
         steps = setting_steps(system.window, system.name, text, directive, f"{wanted >> 20 or 1}mb")
     yield Finding(
-        WARNING, SHORT_BACKLOG, Place.of(primary), f"The backlog lasts {kept / rate:.0f} s", why, steps=steps
+        NOTICE, SHORT_BACKLOG, Place.of(primary), f"The backlog lasts {kept / rate:.0f} s", why, steps=steps
     )
 
 
