@@ -133,11 +133,12 @@ def test_the_steps_stay_the_same_while_the_operator_follows_them():
         return flushed(keys if times else 50, times, aof_enabled=1, probe_all_settings=settings)
 
     first = alerts(state(0, "70"), state(1, "70"))["flushed"]
-    assert [first.steps[index].command.arguments[-2:] for index in (0, -1)] == [
+    assert [first.steps[index].command.arguments[-2:] for index in (0, -2)] == [
         ("auto-aof-rewrite-percentage", "0"),
         ("auto-aof-rewrite-percentage", "70"),
     ]
+    assert first.steps[-1].action.directives == ("user",)  # the denial of flushes must outlast a restart
     assert alerts(state(0, "70"), state(1, "70"), state(1, "0"))["flushed"].steps == first.steps
     restored = [state(0, "70"), state(1, "70"), state(1, "0", keys=50)]
-    assert alerts(*restored, step_s=20)["saves-off"].steps == first.steps[-1:]
+    assert alerts(*restored, step_s=20)["saves-off"].steps == first.steps[-2:-1]
     assert not alerts(*restored, state(1, "70", keys=50), step_s=20)

@@ -9,7 +9,7 @@ from typing import Final
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.errors import TIMEOUTS, ErrorCause
 from gossamer.ops.common.targets import parse_address
-from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
+from gossamer.ops.diagnosis.actions import Change, Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.evidence import Overload
 from gossamer.ops.diagnosis.logged_runs import Run, last_run
 from gossamer.ops.diagnosis.recovery.absent_servers import Blocked
@@ -163,8 +163,8 @@ def other_address(node: NodeSample, listeners: Sequence[str]) -> Explanation:
     host, elsewhere = parse_address(node.address).host, " and ".join(listeners)
     steps = [
         Step(
-            f"Add {host} to the server's bind, with CONFIG SET and for its next start",
-            Task("fix-bind", node.address),
+            f"Add {host} to the server's bind",
+            Change("fix-bind", node.address, ("bind",)),
             phase=VERIFY,
         ),
         Step(
