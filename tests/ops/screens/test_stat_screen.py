@@ -184,3 +184,16 @@ def test_a_reading_that_arrives_after_the_screen_has_closed_is_dropped():
     with ServerProcess("gossamer") as server:
         use(options_for(server), scenario)
     assert not apps[0].show_if_current(apps[0].feed, apps[0].reading)
+
+
+def test_the_doctors_view_has_one_notice_for_all_new_servers() -> None:
+    with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
+
+        async def scenario(app: StatScreen, pilot: Any) -> None:
+            await pilot.press("d")
+            await until(lambda: isinstance(app.screen, TextScreen) and bool(app.screen.query(Static)))
+            text = "".join(str(each.render()) for each in app.screen.query(Static))
+            assert text.count("has started recently") == text.count("If the restart was not planned") == 1
+            assert "Memory has no limit" in text
+
+        use(options_for(one, other), scenario)
