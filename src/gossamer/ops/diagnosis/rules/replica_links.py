@@ -14,10 +14,12 @@ from gossamer.ops.common.link_limits import OVERFLOWS
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Resynchronize, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import await_sync_step, relink_steps
 from gossamer.ops.diagnosis.recovery.sync_steps import cannot_save, sync_loop_remedy, unreadable_snapshot
 from gossamer.ops.diagnosis.rule import system_rule
+from gossamer.ops.diagnosis.rules.availability import PAUSED
 from gossamer.ops.diagnosis.server_log import REPLICATION_LINK, log_name, logged_error
 from gossamer.ops.diagnosis.server_view import Server
 from gossamer.ops.diagnosis.steps import SAVE, Step
@@ -474,7 +476,7 @@ def stalled_link(system: SystemWindow, node: NodeSample) -> Finding | None:
     is_paused = node.info.get("paused_actions") not in (None, "none")
     if is_paused or (node.number("slave_read_repl_offset") or 0) > offset:
         why += " It receives the writes but does not apply them, as during CLIENT PAUSE."
-        steps = [Step("End the pause", cli_command(node.address, "CLIENT", "UNPAUSE"))]
+        steps = unpause_steps(system, node, is_paused)
     else:
         silent_s = node.number("master_last_io_seconds_ago") or 0
         since = min(since, node.at - silent_s)
@@ -488,6 +490,14 @@ def stalled_link(system: SystemWindow, node: NodeSample) -> Finding | None:
     return link_finding(
         system, node, WARNING, kinds.STALLED, "The replica applies no writes", why, steps, since=since
     )
+
+
+def unpause_steps(system: SystemWindow, node: NodeSample, is_paused: bool) -> list[Step]:
+    if system.window.has_finding(PAUSED, Place.of(node)):
+        return []  # that finding says when a pause may be ended
+    if is_paused or successes(node, ("client|pause", "client")):  # Redis 6.2 does not count subcommands
+        return [Step("End the pause", cli_command(node.address, "CLIENT", "UNPAUSE"))]
+    return [Step(f"Check what keeps {node.address} busy", Task("check-host", node.address))]
 
 
 @system_rule(rank=750)
