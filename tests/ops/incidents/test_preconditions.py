@@ -84,10 +84,13 @@ def test_gossamers_sentinel_passes_over_a_replica_that_stays_far_behind(fields, 
     assert not is_passed_over or found["no-candidate"].remedy() == "Wait until b:1 has caught up."
 
 
-def test_a_replica_far_behind_a_dead_primary_is_not_promoted_through_the_sentinel_that_refuses_it():
-    def nodes(_):
+def test_a_replica_far_behind_a_dead_primary_explains_why_no_failover_follows():
+    def nodes(second):
         unlinked = LINKED | KEYS | {"master_link_status": "down", "master_link_down_since_seconds": 20}
-        fields = {"gossamer_version": "1", "probe_sentinel_offset": json.dumps(["r", 300 * MB])}
+        fields = {
+            "gossamer_version": "1",
+            "probe_sentinel_offset": json.dumps(["r", 300 * MB] if second else None),
+        }
         dead = {
             "flags": "master,s_down,o_down",
             "s-down-time": "19000",
@@ -97,10 +100,7 @@ def test_a_replica_far_behind_a_dead_primary_is_not_promoted_through_the_sentine
         return down(), node("b:1", REPLICA, **unlinked, slave_repl_offset=1), sentinel(fields, **dead)
 
     found = findings(nodes, kind="sentinel")["failover-blocked"]
-    [promotion] = [
-        step.command for step in found.steps if step.command and step.command.subcommand == "failover"
-    ]
-    assert "far behind" in found.why and promotion.server == "b:1"
+    assert "far behind" in found.why
 
 
 # -- ordinary days ------------------------------------------------------------------------------------------

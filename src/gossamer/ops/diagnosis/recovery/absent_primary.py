@@ -20,7 +20,7 @@ from gossamer.ops.diagnosis.best_copy import (
     was_replica,
 )
 from gossamer.ops.diagnosis.outages import missed_since, unlinked_since
-from gossamer.ops.diagnosis.recovery.promotion import failover_command, promotion_steps, sentinels_promotion
+from gossamer.ops.diagnosis.recovery.promotion import failover_command, promotion_steps
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.recovery.role_steps import (
     LEAVE_PLAN,
@@ -31,6 +31,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
     possibly_running,
     relink_steps,
     save_steps,
+    sentinel_failover_command,
     start_step,
     stop_step,
 )
@@ -127,7 +128,7 @@ def replacement_steps(
     promoted = Condition("promoted", f"Once {best.address} is the primary", (best.address,))
     upstream = None if situation.topology == "cluster" else best
     steps += [copy_files_step(primary), start_step(primary, upstream, condition=promoted)]
-    if situation.topology == "sentinel" and not sentinels_promotion(situation, best):
+    if situation.topology == "sentinel" and not sentinel_failover_command(best, situation.views):
         steps.append(
             Step("Run the doctor again, to tell the Sentinels of the new primary", RunDoctor(), phase=REJOIN)
         )

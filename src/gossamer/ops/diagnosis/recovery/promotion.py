@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.common.commands import Command, tool_command
@@ -28,21 +27,6 @@ from gossamer.ops.diagnosis.steps import PROMOTE, Step
 from gossamer.ops.sampling.samples import NodeSample, Sample
 
 STALE_S: Final = 60
-
-
-@dataclass(frozen=True)
-class PassedOver:
-    """A fact: the Sentinels refuse to promote these replicas, even if they are asked to."""
-
-    replicas: tuple[str, ...]
-
-
-def sentinels_promotion(situation: Situation, best: NodeSample, *options: str) -> Command | None:
-    """The command that has the Sentinels promote a replica; None if they cannot."""
-    facts = filter(None, (finding.fact(PassedOver) for finding in situation.findings.values()))
-    if any(best.address in fact.replicas for fact in facts):
-        return None
-    return sentinel_failover_command(best, situation.views, *options)
 
 
 def promotion_steps(
@@ -82,7 +66,7 @@ def failover_command(
     situation: Situation, best: NodeSample, replicas: Sequence[NodeSample], asks_sentinels: bool = True
 ) -> Command:
     options = ["--allow-loss"] if servers_to_stop(situation, best) else []
-    if asks_sentinels and (command := sentinels_promotion(situation, best, *options)):
+    if asks_sentinels and (command := sentinel_failover_command(best, situation.views, *options)):
         return command
     target = best.address if is_in_cluster(best) else ",".join(each.address for each in replicas)
     return tool_command("failover", target, "--force", "--to", best.address, *options)

@@ -11,7 +11,6 @@ from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AddSentinels, AwaitSync, Condition, Start, Stop, Task
 from gossamer.ops.diagnosis.best_copy import successor_among
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
-from gossamer.ops.diagnosis.recovery.promotion import PassedOver
 from gossamer.ops.diagnosis.recovery.role_steps import bring_back_steps, sentinel_reset_steps, start_step
 from gossamer.ops.diagnosis.recovery.sentinel_steps import moved_primary_steps
 from gossamer.ops.diagnosis.rule import system_rule
@@ -146,7 +145,8 @@ def is_passed_over(system: SystemWindow, view: SentinelView, replica: Watched) -
     since = system.window.memory(LagHistory).far_behind_since.get(replica.address, system.now)
     if system.now - since > tolerated_s(view):
         return True
-    node, last = system.answering(replica.address), LAST_OFFSET.result(view.sentinel)
+    node = system.answering(replica.address)
+    last = LAST_OFFSET.result(system.nodes[view.sentinel.address])  # the first samples do not have it
     if node is None or not last or view.primary.seconds("o-down-time") <= FAILOVER_S:
         return False
     history, offset = last
@@ -237,9 +237,6 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
     named = system.nodes.get(address)
     if named is not None and named.state == SLOW and not named.is_hung:
         return
-    passed_over = tuple(
-        each.address for each in view.replicas if are_all_stuck and is_passed_over(system, view, each)
-    )
     steps = []
     if named is None or named.state != DEAD:
         steps.append(
@@ -258,7 +255,6 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
         explains=("READONLY", "MASTERDOWN"),
         leads_to=(kinds.DOWN, kinds.CUT_OFF, kinds.READONLY),
         variant="sentinel",
-        facts=(PassedOver(passed_over),),
     )
 
 
