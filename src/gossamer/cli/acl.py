@@ -17,7 +17,7 @@ from gossamer.ops.common.console import print_error
 
 ON_SENTINELS: Final = (
     "info sentinel|master sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
-    "sentinel|ckquorum sentinel|myid"
+    "sentinel|ckquorum sentinel|myid sentinel|info-cache"
 )
 HELLO_RULE: Final = "&__sentinel__:hello"
 # Redis 7.0 refuses a rule that names CLIENT NO-TOUCH. So all of CLIENT is granted, minus these subcommands.
@@ -104,7 +104,8 @@ def acl(arguments: Arguments) -> None:
     names = " ".join(arguments.subcommand).split()
     needs = needs_of(names)
     if arguments.sentinel:
-        needs = ON_SENTINELS.split() + (["sentinel|failover"] if "failover" in needs else [])
+        also = {"failover": "sentinel|failover", "client|list": "client|list"}
+        needs = ON_SENTINELS.split() + [also[each] for each in also if each in needs]
     if arguments.bless:
         needs += protection_needs(needs)
     elif protection_needs(needs) and sys.stderr.isatty():

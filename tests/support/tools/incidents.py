@@ -1,4 +1,4 @@
-"""Checks `gossamer doctor` on an incident: a client is hurt, the doctor names the cause, and its plan ends it."""
+"""Checks `gossamer doctor` on an incident: a client is hurt, it names the cause, and its plan ends it for good."""
 
 import json
 import re
@@ -13,6 +13,7 @@ from gossamer.ops.doctor import examination as doctor
 from support.servers import wait_until
 from support.tools.manager import run_tool
 from support.tools.plans import ProcessOperator
+from support.tools.restarts import check_restarts, states_of
 from support.tools.scrambling import scramble, scrambled_messages
 
 
@@ -154,6 +155,7 @@ def check_incident(incident, running=repeating):
     assert status == 3 and findings[0]["kind"] == incident.kind, findings
     text = " ".join(findings[0][part] for part in ("where", "text", "why", "who"))
     assert all(name in text for name in incident.names) and findings[0]["since"], findings[0]
+    states = states_of(plans)
     ProcessOperator(incident.servers, incident.by_hand, incident.values).follow(plans)
     wait_until(lambda: not incident.is_hurt())
     with running(incident.is_hurt):
@@ -161,6 +163,7 @@ def check_incident(incident, running=repeating):
     assert not [each for each in findings if each["kind"] == incident.kind and each["since"]], findings
     expected = key_count(plans, ("primary", "replica")) if incident.keys is None else incident.keys
     assert key_count(after, ("primary",)) >= expected, (plans, after)
+    check_restarts(states)
 
 
 def check_healthy(arguments, work=lambda: None, running=repeating):

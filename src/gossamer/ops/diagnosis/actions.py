@@ -7,7 +7,9 @@ operator (`tests/support/tools/operator.py`) is such a program.
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
-from typing import ClassVar
+from typing import ClassVar, Final
+
+USERS: Final = "user"  # the directive that defines one
 
 
 @dataclass(frozen=True)
@@ -81,12 +83,21 @@ class CopySnapshot(Action):
 
 @dataclass(frozen=True)
 class EditConfiguration(Action):
-    """Put a directive into a server's configuration file. Without one, the settings that it runs with."""
+    """Put a directive into a server's configuration file."""
 
     name = "edit-configuration"
     server: str
-    directive: str = ""
-    value: str = ""
+    directive: str
+    value: str
+
+
+@dataclass(frozen=True)
+class KeepChanges(Action):
+    """Put the values that these servers now run with into the files or command lines that start them."""
+
+    name = "keep-changes"
+    servers: tuple[str, ...]
+    directives: tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -151,6 +162,13 @@ class Task(Action):
     name = "task"
     task: str  # a stable name, such as "free-disk"
     server: str = ""
+
+
+@dataclass(frozen=True)
+class Change(Task):
+    """A task that changes settings or users of a running server. Without `server`: the finding's, or all for a risk."""
+
+    directives: tuple[str, ...] = ()  # USERS stands for the ACL users
 
 
 @dataclass(frozen=True)
