@@ -105,7 +105,18 @@ class Keeper:
         if action.subcommand == "config set":
             names = setting_names(action.arguments)
             return [Changed(each, name, True) for each in self.data_servers.get(system, ()) for name in names]
+        if action.subcommand == "failover":
+            return [Changed(each, ROLE, True) for each in self.servers_with_configured_roles(system)]
         return [Changed(action.server, name) for name in self.requested_directives(action)]
+
+    def servers_with_configured_roles(self, system: str) -> list[str]:
+        """Those whose roles a failover changes, unless Sentinels or a cluster would tell them after a restart."""
+        if any(
+            each.name == system and each.kind in ("sentinel", "cluster")
+            for each in self.window.latest.systems
+        ):
+            return []
+        return [each for each in self.data_servers.get(system, ()) if self.node_at(each).fields]
 
     def undoes_unsaved_change(self, change: Changed, step: Step) -> bool:
         """Whether a step restores the value from before a CONFIG SET that we have watched, and nobody has saved."""
