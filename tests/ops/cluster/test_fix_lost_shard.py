@@ -9,7 +9,7 @@ import pytest
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.common.session import Stop
-from support.servers import wait_until
+from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import at, data, do, fails, succeeds
 from support.tools.manager import run, run_json
@@ -65,11 +65,11 @@ def test_the_printed_command_restores_the_lost_slots_and_changes_no_other(kind, 
         for node in nodes:
             wait_until(lambda node=node: b"cluster_state:fail" in do(node, "CLUSTER INFO"))
         status, plan, _ = run_json("cluster fix", [at(nodes[0]), *FIX, "--dry-run"])
-        assert (status, plan["slots_without_data"]) == (0, [[10922, 16383]])
-        assert not list(journals.glob("*.json"))
+        assert status == 0 and not list(journals.glob("*.json"))
 
         status, output, errors = run(["fix", at(nodes[0]), *FIX])
         assert status == 0 and "Slots 10922-16383 were covered without data" in output, output + errors
+        assert plan["slots_without_data"] == [[10922, 16383]]
         for node in nodes:
             assert b"cluster_state:ok" in do(node, "CLUSTER INFO")
         rewritten = next(key for key in KEYS if shard_of(key) == 2)
@@ -156,3 +156,39 @@ def test_valkey_primaries_with_replicas_take_a_large_batch_of_slots():
         )
         assert status == 0, output + errors
         assert b" 600-5460" in do(cluster.nodes[2], "CLUSTER NODES") and data(*cluster.nodes[:3]) == before
+
+
+@pytest.mark.peers
+@pytest.mark.slow
+def test_slots_that_were_claimed_without_a_new_epoch_get_one_on_request():
+    """The `fix` of release 0.8.0 ended after ADDSLOTS, so the replicas kept the dead owner."""
+    with ClusterOfProcesses(["valkey-server-9"], 3, 1, SYNC_AT_ONCE) as cluster:
+        nodes = lose_third_shard(cluster)
+        for primary in nodes[:2]:
+            do(primary, "CLUSTER DELSLOTSRANGE 10922 16383")
+        do(nodes[0], "CLUSTER ADDSLOTSRANGE 10922 16383")
+        key = next(key for key in KEYS if shard_of(key) == 2)
+        wait_until(lambda: not nodes[0].call("SET", key, "new").is_error)
+
+        status, output, errors = run(["fix", at(nodes[0]), "--yes"])
+        assert status == 1 and "--cluster-fix-with-unreachable-" in output + errors
+        assert cluster.cluster_info(0)["cluster_my_epoch"] == "1"
+
+        status, document, errors = run_json("cluster fix", [at(nodes[0]), *FIX])
+        assert (status, document["slots_without_data"]) == (0, [[10922, 16383]]), errors
+        wait_until(lambda: do(nodes[2], "DBSIZE"))
+        assert do(nodes[2], "READONLY", ["GET", key]) == b"new"
+
+
+@pytest.mark.peers
+@pytest.mark.slow
+def test_a_lone_empty_node_is_told_how_to_join_a_cluster_instead():
+    with ClusterOfProcesses(["valkey-server-9"], 1) as cluster:
+        with ServerProcess("valkey-server-9", ["--cluster-enabled", "yes"]) as lone:
+            status, output, _ = run(["fix", at(lone)], "yes\n")
+            assert status == 0 and "a cluster of its own?" in output and not restore_commands(output)
+            assert b" 0-16383" in do(lone, "CLUSTER NODES")
+            do(lone, "CLUSTER RESET")
+            command = shlex.split(re.search(r"gossamer (cluster add-node .*)", output)[1])
+            succeeds(*(cluster.nodes[0] if word == "HOST:PORT" else word for word in command))
+            wait_until(lambda: lone.call("GET", "k").raw.endswith(b":%d\r\n" % cluster.nodes[0].port))

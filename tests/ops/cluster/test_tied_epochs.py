@@ -5,7 +5,11 @@ import pytest
 from gossamer.ops.cluster.agent import Agent, JoinOptions
 from gossamer.ops.cluster.dns_lookup import Lookup
 from gossamer.ops.cluster.steps import DesiredLayout, PromoteReplica
+from gossamer.ops.cluster.tied_epochs import outranked_slots
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.discovery import parse_nodes
 from gossamer.ops.common.session import Session, SessionOptions
+from gossamer.ops.common.targets import Address
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, at, do, succeeds
@@ -78,3 +82,18 @@ def test_all_nodes_accept_a_replica_that_had_the_epoch_of_its_primary(kind, prom
         promote(cluster)
         wait_until(lambda: all(listing(cluster, i, HEIR).endswith(b" 8192-16383") for i in living(cluster)))
         wait_until(lambda: heir.value("GET", "a") == b"kept")
+
+
+def test_a_primary_that_has_missed_its_failover_gets_no_new_epoch():
+    def member(own, *others):
+        known = parse_nodes("\n".join([own, *others]), Address("127.0.0.1", 1))
+        return Member(known[0].address, None, known[0], known)
+
+    stale = "a 127.0.0.1:1@11 master - 0 0 1 connected 0-9"
+    witness = member(
+        "b 127.0.0.1:2@12 master - 0 0 2 connected 10-16383",
+        "c 127.0.0.1:3@13 master - 0 0 3 disconnected 0-9",
+    )
+    for entry_of_successor, slots in (("slave a 0 0 1", set()), ("master - 0 0 3", set(range(10)))):
+        primary = member(stale, f"c 127.0.0.1:3@13 {entry_of_successor} disconnected")
+        assert outranked_slots(ClusterView([primary, witness]), primary) == slots

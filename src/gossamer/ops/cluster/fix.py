@@ -29,7 +29,7 @@ from gossamer.ops.cluster.replaced_targets import reason_after_promotion, reason
 from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.takeover import accept_choice, read_candidate, refuse_diverged
-from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
+from gossamer.ops.cluster.tied_epochs import outranked_slots, raise_epoch, tied_primaries
 from gossamer.ops.cluster.view import (
     ClusterView,
     Member,
@@ -41,7 +41,7 @@ from gossamer.ops.cluster.view import (
 from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.commands import cli_command
+from gossamer.ops.common.commands import cli_command, tool_command
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session, Stop, stop_on
@@ -99,6 +99,7 @@ def repair(fixer: Fixer, search_multiple_owners: bool) -> int:
         if view.uncovered() and not view.serves():
             later.update(view.owners())  # no key can be moved until all slots are covered
         fixer.close_slots(set(view.open_slots()) - later)
+        fixer.complete_claims()
         if view.uncovered():
             fixer.cover()
             view.reread()
@@ -113,7 +114,12 @@ def repair(fixer: Fixer, search_multiple_owners: bool) -> int:
     fixer.refuse_kept_open()
     if is_dry_run:
         return 1 if fixer.mover.has_damage else 0
-    return 0 if has_no_strays and view.agrees() and not view.open_slots() and not view.uncovered() else 1
+    if not view.uncovered() and not view.agrees():
+        raise Stop(
+            f"[ERR] The nodes still disagree about slots; {view.members[0].recommend('cluster check')} shows how. "
+            "Gossip can take half of cluster-node-timeout."
+        )
+    return 0 if has_no_strays and not view.open_slots() and not view.uncovered() else 1
 
 
 class Fixer:
@@ -512,6 +518,16 @@ class Fixer:
                 f"keys of these slots: {', '.join(str(node.address) for node in lost)}.\n*** Bring them back, or pass "
                 f"--cluster-fix-with-unreachable-{twin} to give their slots to other nodes without their keys."
             )
+        if is_new(first := view.members[0]):
+            add_node = tool_command("cluster add-node", first, "HOST:PORT")
+            session.print_line(
+                f"*** {first} knows no other node, and has neither slots nor keys. Covering the slots makes it a "
+                "separate cluster of one node.\n*** To join an existing cluster instead, it must be without slots "
+                f"(CLUSTER RESET removes them). Name a node of that cluster:\n    {session.printer.line(add_node)}"
+            )
+            if self.may(f"Make {first} a cluster of its own?"):
+                self.cover_slots({slot: [] for slot in uncovered})
+            return
         holders: dict[int, list[tuple[int, Member]]] = {slot: [] for slot in uncovered}
         for member in view.primaries():
             for slot, count in self.count(member, uncovered).items():
@@ -629,6 +645,26 @@ class Fixer:
             if self.act(f"Giving {primary} a new config epoch", reason):
                 raise_epoch(self.view, primary)
 
+    def complete_claims(self) -> None:
+        """Give a new config epoch to the primaries that have taken slots of a dead one without it."""
+        for primary in self.view.primaries():
+            if not (slots := outranked_slots(self.view, primary)):
+                continue
+            reason = (
+                f"other nodes still ascribe its slots {ranges_text(slots)} to a primary that does not answer"
+            )
+            if not self.fix_unreachable:
+                raise Stop(
+                    f"*** The claim of {primary} is ignored: {reason}, and may still have their keys.\n*** If that "
+                    f"primary returns, it takes the slots back, and the keys written to them since are lost. Pass "
+                    f"--cluster-fix-with-unreachable-{self.session.primaries} to give up its keys instead."
+                )
+            self.lost_slots.record(empty=slots)
+            if self.act(f"Giving {primary} a new config epoch", reason):
+                if could_undo_failover(self.view, primary):
+                    require_contact(self.view, primary)
+                primary.cluster("BUMPEPOCH")
+
     # -- slots with several owners --------------------------------------------------------------------------
 
     def resolve_owners(self) -> None:
@@ -688,6 +724,11 @@ def has_received_nothing(replica: Member, primary: DiscoveredNode) -> bool:
     return status_of(replica).copy.offset <= 1 and not (
         replica.counts(slots_of(primary)) if primary.slots else replica.databases()
     )
+
+
+def is_new(member: Member) -> bool:
+    """Nothing shows that the node has ever been in a cluster, so no slot is known to have lost data."""
+    return len(member.known) == 1 and not member.me.slots and not member.databases()
 
 
 def is_open(member: Member, slot: int) -> bool:

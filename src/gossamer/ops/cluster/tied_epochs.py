@@ -1,4 +1,4 @@
-"""Completes a CLUSTER FAILOVER TAKEOVER that the other nodes ignore.
+"""Finds the primaries whose claims the other nodes ignore, because a dead primary's config epoch is no lower.
 
 A Redis or Valkey replica takes no new config epoch if its own is the greatest, even if its primary has the same one.
 A collision of epochs while it was an empty primary can cause that. Only a higher epoch wins slots, and a dead primary
@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.ops.cluster.epoch_guard import CONTACT_TIMEOUT_S, could_undo_failover, require_contact
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, slots_of
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.waiting import wait_for
 
@@ -31,6 +31,23 @@ def tied_primaries(view: ClusterView) -> list[Member]:
         if (ranges := ascribed.get(primary.me.config_epoch))
         and not primary.slots().isdisjoint(slot for first, last in ranges for slot in range(first, last + 1))
     ]
+
+
+def outranked_slots(view: ClusterView, primary: Member) -> set[int]:
+    """The slots of a primary that another member ascribes to an absent node with a higher config epoch.
+
+    DELSLOTS and ADDSLOTS without a new epoch cause that, and gossip never ends it. A primary that has not heard of the
+    higher epoch is merely out of date: it must give the slots up, so they do not count.
+    """
+    present = {member.node_id for member in view.members}
+    heard = {(node.node_id, node.config_epoch) for node in primary.known if node.node_id not in present}
+    return primary.slots().intersection(
+        slot
+        for member in view.members
+        for node in member.known
+        if node.config_epoch > primary.me.config_epoch and (node.node_id, node.config_epoch) in heard
+        for slot in slots_of(node)
+    )
 
 
 def raise_epoch(view: ClusterView, primary: Member) -> None:
