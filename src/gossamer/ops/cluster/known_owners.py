@@ -26,6 +26,18 @@ def listed_slots(member: Member, owner: Member) -> set[int]:
     return {slot for node in member.known if node.node_id == owner.node_id for slot in slots_of(node)}
 
 
+def slots_to_tell(member: Member, owner: Member, slots: Sequence[int]) -> Sequence[int]:
+    """The slots for which a primary needs SETSLOT NODE.
+
+    Valkey waits for its replicas in each one, so it gets none for the slots that it has learned by gossip.
+    """
+    if not member.blocks_in_setslot():
+        return slots
+    member.read()
+    heard = listed_slots(member, owner).difference(member.me.migrating, member.me.importing)
+    return [slot for slot in slots if slot not in heard]
+
+
 def require_ready(source: Member, target: Member, slots: Sequence[int]) -> None:
     """Wait until the slots can move while clients use them. Raises Stop if they cannot."""
 

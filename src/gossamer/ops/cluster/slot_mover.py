@@ -38,6 +38,7 @@ from gossamer.ops.cluster.known_owners import (
     require_claim_heard,
     require_ready,
     send_when_accepted,
+    slots_to_tell,
     tell_owner,
     unknown_owners,
 )
@@ -471,7 +472,8 @@ class Mover:
             for member in [source, *others]:
                 # A node that loses its last slot becomes a replica at once, and answers "only with masters".
                 try:
-                    self.set_slots(member, slots, "NODE", target, but="only with")
+                    told = slots if member is source else slots_to_tell(member, target, slots)
+                    self.set_slots(member, told, "NODE", target, but="only with")
                 except Refused as error:
                     # Valkey waits in vain for replicas that have left for the target. The claim has arrived anyway.
                     if error.code() != "NOREPLICAS" or not has_given_up(member, target, slots):
