@@ -9,7 +9,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.resp.reply_reader import ErrorReply
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.tools.data_path import AT_ONCE, do, fails, succeeds
+from support.tools.data_path import AT_ONCE, add_empty_primary, do, fails, succeeds
 from support.wire import parse_info
 
 
@@ -157,3 +157,19 @@ def test_a_vote_counts_only_if_it_would_be_granted_and_arrive(port, change, shar
     view.reread()
     links[-1].is_loading = True
     assert share_of_votes(view, members[2]) == share
+
+
+@pytest.mark.peers
+@pytest.mark.slow
+def test_a_valkey_replica_that_could_not_replay_a_setslot_takes_over():
+    with ClusterOfProcesses(["valkey-server-9"], 1, 1, AT_ONCE) as cluster:
+        primary, replica = cluster.nodes
+        removed = add_empty_primary(cluster)
+        do(primary, "SET k v", f"CLUSTER SETSLOT 0 MIGRATING {cluster.node_id(2)}")
+        do(primary, "CLUSTER SETSLOT 0 STABLE")
+        succeeds("cluster", "del-node", primary, do(removed, "CLUSTER MYID").decode(), "--yes")
+        replica.terminate()
+        replica.start()  # from the snapshot of its first sync
+        replica.wait_for_info(unexpected_error_replies=1, master_link_status="up")
+        succeeds("failover", primary, "--to", replica, "--yes")
+        assert replica.info("replication")["role"] == "master" and do(replica, "KEYS *") == [b"k"]

@@ -18,7 +18,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, serving
 from gossamer.ops.common import runtime
 from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.amounts import number_of
-from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.client import Refused, Unreachable, text_of, unless_denied
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.inquiries import ServerInfo
 from gossamer.ops.common.replication import status_of
@@ -60,7 +60,7 @@ def rejected_writes(replica: ServerInfo) -> str:
     """Why a Redis or Valkey replica may lack writes; else empty. A full sync does not reset its error count."""
     status = status_of(replica)
     count = status.rejected_writes
-    if not count:
+    if not count or count == failed_setslots(replica):
         return ""
     connection = replica.open()
     command = tool_command("compare", status.primary or "PRIMARY", connection.address)
@@ -69,6 +69,16 @@ def rejected_writes(replica: ServerInfo) -> str:
         f"Once {recommended(connection.access, command)} finds them equal, "
         "CONFIG RESETSTAT on the replica clears this."
     )
+
+
+def failed_setslots(replica: ServerInfo) -> int | None:
+    """Valkey replicates SETSLOT, which changes no key. A replica that replays one fails if it names a removed node.
+
+    Clients can raise this count too, so it explains the rejected writes only if the two are equal.
+    """
+    with unless_denied():
+        return replica.info("commandstats").parts("cmdstat_cluster|setslot").number("failed_calls")
+    return None
 
 
 def refuse_rejecting(replica: Member) -> None:
