@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from campaigns.ordinary_days.systems import Server, System, succeed
+from campaigns.ordinary_days.systems import TOOL_TIMEOUT_S, Server, System, succeed
 from support.servers import wait_until
 
 # A server that is being restarted is really absent or loading, and nothing tells a tool that it will return.
@@ -148,12 +148,12 @@ def save_and_rewrite(system: System) -> None:
 @job(single=(), sentinel=(), cluster=(), group=())
 def back_up(system: System) -> None:
     """Two backups, and then an archiver that starts and stops."""
-    slow_down_snapshots(system)
     store = system.folder / "backups"
     system.run("backup", system.target(), str(store))
     system.run("backup", system.target(), str(store), "--scan")
     archiver = system.spawn("backup", "follow", system.target(), str(system.folder / "archive"))
-    time.sleep(2 * system.size.phase_s)
+    wait_until(lambda: any(system.folder.glob("archive/*/manifest.json")), TOOL_TIMEOUT_S, "its backup", 0.2)
+    time.sleep(system.size.phase_s)
     archiver.terminate()
     succeed(archiver)
 
@@ -168,7 +168,7 @@ def restore(system: System) -> None:
 @job(plain=(), cluster=(), group=(), lines=["appendonly no"])
 def config_set(system: System) -> None:
     slow_down_snapshots(system)
-    for settings in ("maxmemory 512mb maxmemory-policy volatile-lru", "appendonly yes", "maxmemory 200mb"):
+    for settings in ("maxmemory 512mb slowlog-max-len 256", "appendonly yes", "maxmemory 200mb"):
         system.run("config", "set", system.target(), *settings.split(), "--yes")
 
 

@@ -39,7 +39,7 @@ TOOL_TIMEOUT_S = 600
 
 @dataclass(frozen=True)
 class Size:
-    keys: int = 20_000
+    keys: int = 4000
     log_bytes: int = 4 << 20
     phase_s: float = 8.0  # how long a sync or a snapshot takes, and how long the watch goes on after a job
 
@@ -111,7 +111,7 @@ class System:
             for first in range(0, self.size.keys, 1000):
                 pipeline = client.pipeline(transaction=False)
                 for number in range(first, min(first + 1000, self.size.keys)):
-                    pipeline.set(f"user:{number}", f"{number:0100}")
+                    pipeline.set(f"user:{number}", f"{number:01000}")
                 pipeline.execute()
 
     def add_server(self, *lines: str, port: int = 0) -> Server:
@@ -138,7 +138,8 @@ class System:
             with suppress(ConnectionError):  # a change of roles disconnects the clients
                 states = [server.info("replication") for server in self.servers]
                 primaries = [state for state in states if state["role"] == "master"]
-                online = sum("state=online" in value for state in primaries for value in state.values())
+                entries = [state[name] for state in primaries for name in state if name.startswith("slave")]
+                online = sum("state=online" in entry for entry in entries)
                 if self.topology == "group" and "serving" not in (s.get("quorum_state") for s in primaries):
                     return False
                 return online == len(states) - len(primaries) and (
