@@ -20,7 +20,7 @@ from gossamer.ops.common.advice import recommended
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, text_of, unless_denied
 from gossamer.ops.common.commands import tool_command
-from gossamer.ops.common.inquiries import ServerInfo
+from gossamer.ops.common.inquiries import ServerInfo, info_of
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.server_work import await_small_lag
 from gossamer.ops.common.session import Session, Stop
@@ -77,7 +77,7 @@ def failed_setslots(replica: ServerInfo) -> int | None:
     Clients can raise this count too, so it explains the rejected writes only if the two are equal.
     """
     with unless_denied():
-        return replica.info("commandstats").parts("cmdstat_cluster|setslot").number("failed_calls")
+        return info_of(replica, "commandstats").parts("cmdstat_cluster|setslot").number("failed_calls")
     return None
 
 
