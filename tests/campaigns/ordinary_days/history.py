@@ -9,6 +9,7 @@ import time
 from support.servers import ServerProcess, wait_until
 
 PREFIX = re.compile(r"(?m)^(\d+):([MSC]) \d\d \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}")
+PORT = "port=PORT"  # by its port, the doctor tells a server's earlier runs from those of others
 DAY_S = 86_400
 SAVES_A_DAY = 20
 UNUSED_PROCESS_IDS = 5_000_000  # above Linux's limit, so that no earlier run seems to be alive
@@ -28,7 +29,7 @@ def recorded_day(kind: str) -> str:
         server.call("FAILOVER")
         server.wait_for_info(role="slave", master_link_status="up")
         server.terminate()
-        return server.log.read_text()
+        return server.log.read_text().replace(f"port={server.port}", PORT)
 
 
 @functools.cache

@@ -176,19 +176,19 @@ def config_set(system: System) -> None:
 def evict(system: System) -> None:
     """A cache fills up, and goes on evicting."""
     server = system.primary()
-    server.call("CONFIG", "SET", "maxmemory", int(server.info()["used_memory"]) + (2 << 20))
-    system.keep_doing(lambda client, number: client.set(f"page:{number}", "x" * 10_000))
+    server.call("CONFIG", "SET", "maxmemory", int(server.info()["used_memory"]) + (1 << 20))
+    system.keep_doing(lambda client, number: client.set(f"page:{number}", "x" * 1000), 0.005)
     wait_until(lambda: int(server.info()["evicted_keys"]), what="an eviction", pause_s=0.2)
     time.sleep(2 * system.size.phase_s)
 
 
 @job(single=())
 def work_through_queues(system: System) -> None:
-    """A list and a stream get 1,500 tasks each, and a worker needs four seconds for one."""
+    """A list and a stream get 1,500 tasks each. A worker needs four seconds for one, and new ones come more slowly."""
     server = system.primary()
     server.call("XGROUP", "CREATE", "events", "workers", "$", "MKSTREAM")
     with server.client() as client:
-        client.call("LPUSH", "celery", *["x" * 1000] * 1500)
+        client.pipeline([["LPUSH", "celery", "x" * 1000]] * 1500)
         client.pipeline([["XADD", "events", "*", "task", "x" * 1000]] * 1500)
     taken: list[bytes] = []
 
@@ -200,4 +200,7 @@ def work_through_queues(system: System) -> None:
 
     system.keep_doing(lambda client, _: client.brpop("celery", 1), 4)
     system.keep_doing(next_entry, 4)
+    system.keep_doing(
+        lambda client, _: client.pipeline().lpush("celery", "x").lpush("celery", "x").execute(), 10
+    )
     time.sleep(6 * system.size.phase_s)

@@ -18,7 +18,7 @@ from typing import Any
 
 import redis
 
-from campaigns.ordinary_days.history import old_log
+from campaigns.ordinary_days.history import PORT, old_log
 from support.servers import ServerProcess, free_port, program_of, server_environment, wait_until
 from support.tools.incidents import repeating
 from support.wire import WireClient
@@ -116,7 +116,7 @@ class System:
 
     def add_server(self, *lines: str, port: int = 0) -> Server:
         server = Server(self.kind, self.folder, port or free_port(), [*DATA_LINES, *lines])
-        server.log.write_text(old_log(self.kind, self.size.log_bytes))
+        server.log.write_text(old_log(self.kind, self.size.log_bytes).replace(PORT, f"port={server.port}"))
         self.stack.callback(server.crash)
         server.start()
         self.servers.append(server)
