@@ -7,7 +7,8 @@ from unittest import mock
 import pytest
 
 from gossamer.base.crc16 import key_slot
-from gossamer.ops.cluster.fix import Fixer
+from gossamer.ops.cluster.fix import SLOTS_SHOWN, Fixer
+from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.common.session import Stop
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
@@ -192,3 +193,21 @@ def test_a_lone_empty_node_is_told_how_to_join_a_cluster_instead():
             command = shlex.split(re.search(r"gossamer (cluster add-node .*)", output)[1])
             succeeds(*(cluster.nodes[0] if word == "HOST:PORT" else word for word in command))
             wait_until(lambda: lone.call("GET", "k").raw.endswith(b":%d\r\n" % cluster.nodes[0].port))
+
+
+@pytest.mark.peers
+@pytest.mark.slow
+def test_many_interrupted_moves_are_finished_in_batches():
+    """One by one, a Valkey cluster with replicas closed only a few slots a second."""
+    with ClusterOfProcesses(["valkey-server-9"], 2) as cluster:
+        source, target = cluster.nodes
+        keys = [key for number in range(20_000) if key_slot(key := b"key:%d" % number) < 40]
+        do(source, *(["SET", key, key] for key in keys))
+        before = data(source)
+        do(target, *(f"CLUSTER SETSLOT {slot} IMPORTING {cluster.node_id(0)}" for slot in range(40)))
+        do(source, *(f"CLUSTER SETSLOT {slot} MIGRATING {cluster.node_id(1)}" for slot in range(40)))
+        do(source, *(["MIGRATE", "127.0.0.1", target.port, key, 0, 60_000] for key in keys[::2]))
+        with mock.patch.object(Mover, "move_batch", autospec=True, side_effect=Mover.move_batch) as batches:
+            succeeds("cluster", "fix", source, "--yes")
+        assert (data(source), data(target)) == ({}, before) and b"[" not in do(source, "CLUSTER NODES")
+        assert batches.call_count == SLOTS_SHOWN + 1

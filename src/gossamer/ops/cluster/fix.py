@@ -139,6 +139,7 @@ class Fixer:
         self.fix_unreachable = fix_unreachable
         self.actions: list[str] = []
         self.is_brief = False  # while the open slots beyond SLOTS_SHOWN are closed
+        self.unfinished: list[Move] = []  # the interrupted moves among those, which are made in batches
         self.kept_open: dict[int, str] = {}  # with the reason
         self.primaries = view.primaries()
         self.lost_slots = LostSlots(session, view)
@@ -375,6 +376,9 @@ class Fixer:
                 self.session.print_line(f">>> Fixing {rest}; --json lists every decision")
                 self.is_brief, self.mover.style = True, ""
             self.close_slot(slot, {member.node_id for member, found in counts if slot in found})
+        if self.unfinished:
+            self.mover.move(self.unfinished)
+            self.unfinished = []
         self.is_brief, self.mover.style = False, "lines"
         self.view.reread()
         if not self.session.options.dry_run:
@@ -412,7 +416,8 @@ class Fixer:
             if owner.me.migrating[slot] == target.node_id and target.me.importing[slot] == owner.node_id:
                 reason = "both nodes still expect this move, which was interrupted"
                 if self.act(f"Case 1: Moving slot {slot} from {owner} to {target}", reason):
-                    self.move(Move(slot, owner.node_id, target.node_id))
+                    finish = self.unfinished.append if self.is_brief else self.move
+                    finish(Move(slot, owner.node_id, target.node_id))
                 return
         target_id = owner.me.migrating.get(slot)
         heir = self.view.current_primary(target_id, [each.node_id for each in strays]) if target_id else None
