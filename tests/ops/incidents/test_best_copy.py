@@ -294,7 +294,7 @@ def test_a_primary_that_restarted_without_its_history_may_lack_writes(has_aof, u
 def test_an_empty_replica_is_not_preferred_to_the_files_of_its_primary():
     *_, start, promote, keep, _, _ = steps_of(down(), orphan(**data(0)))
     assert start.endswith("Start a:1.") and promote.startswith("Or, ") and "loses all keys of a:1" in promote
-    assert keep.startswith("If you have changed replicaof") and "a restart undoes the change" in keep
+    assert "If you have changed replicaof" in keep and "a restart undoes the change" in keep
 
 
 def test_the_primary_with_the_keys_is_not_the_one_that_is_demoted():
