@@ -99,6 +99,20 @@ def test_the_slots_of_a_promoted_replica_that_has_restarted_empty_are_named():
         assert replica.info("replication")["role"] == "master"
 
 
+@pytest.mark.peers
+@pytest.mark.slow
+def test_restore_and_backup_work_before_the_lost_primary_is_flagged(tmp_path):
+    with ClusterOfProcesses(["valkey-server-9"]) as cluster:
+        fill(cluster)
+        before = data(*cluster.nodes)
+        succeeds("backup", cluster.nodes[0], tmp_path / "store")
+        nodes = lose_third_shard(cluster)
+        [command] = restore_commands(succeeds("cluster", "fix", nodes[0], *FIX))
+        succeeds(*(tmp_path / "store" if word == "STORE" else word for word in command))
+        assert data(*nodes) == before
+        assert f"{len(KEYS)} keys" in succeeds("backup", nodes[0], tmp_path / "later")
+
+
 def fix_that_fails_after_one_claim(node):
     claim, claims = Fixer.claim_slots, []
 

@@ -52,10 +52,17 @@ def check_coverage(system: System) -> None:
 
 
 def data_shards(system: System) -> list[Shard]:
-    """The shards that may hold keys. That includes primaries without slots: they may be importing one."""
+    """The shards that may hold keys. That includes primaries without slots: they may be importing one.
+
+    A dead primary is flagged only after `cluster-node-timeout`, so one without a bus link counts only if a slot is
+    known to be moving to it.
+    """
+    targets = {node_id for shard in system.shards for node_id in shard.primary.migrating.values()}
 
     def is_member(node: DiscoveredNode) -> bool:
-        return node.role == "primary" and not node.is_failing() and not node.flags & {"handshake", "noaddr"}
+        if node.role != "primary" or node.is_failing() or node.flags & {"handshake", "noaddr"}:
+            return False
+        return node.is_connected or node.node_id in targets
 
     return [s for s in system.shards if system.kind != "cluster" or s.primary.slots or is_member(s.primary)]
 
@@ -185,7 +192,11 @@ class Layout:
         self.shards = data_shards(self.system)
         self.imported = 0  # keys that the nodes with open slots have ever received by MIGRATE
         if self.system.kind == "cluster":
-            self.imported = sum(in_parallel(self.ask, [each.primary for each in self.shards], target.access))
+            asked = [each.primary for each in self.shards]
+            self.imported = sum(in_parallel(self.ask, asked, target.access))
+            # Only a source knows the targets of its slots.
+            self.shards += [each for each in data_shards(self.system) if each.primary not in asked]
+            self.imported += sum(self.ask(each.primary) for each in self.shards[len(asked) :])
         if needs_all_slots:
             check_coverage(self.system)
 
