@@ -14,7 +14,10 @@ from gossamer.cli.values import duration_s, not_empty
 from gossamer.ops.common.targets import LocationError
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} dbsize select {READ_SNAPSHOT}"
-SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
+# Large keys are measured and read by the commands of their types, which differ between releases: hence @read.
+SCAN_COMMANDS: Final = (
+    "scan dump pttl pexpiretime select asking readonly function|list client|no-touch @read watch multi exec"
+)
 RETENTION_STATUS: Final = (
     "0 success; 1 error; 2 usage error; "
     "3 the backup is stored, but the source is stale or, with --keep, was emptied"

@@ -39,6 +39,7 @@ from gossamer.ops.common.readable import Readable
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Access, Target, shown_name
 from gossamer.ops.data.dataset import DataError, PrintLine, key_text, now_ms
+from gossamer.ops.data.evictions import qualified
 from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import UNLIMITED
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
@@ -86,6 +87,7 @@ class BackupOptions:
     shows_progress: bool | None = False  # None: only on a terminal
     key_file: str = ""  # where `key` is from
     on_removed: Callable[[str], None] = lambda _: None  # gets the name of each backup that retention removes
+    on_evicted: Callable[[int], None] = lambda _: None  # gets the number of keys evicted during a scan
     has_new_key: bool = False  # accept that the system's earlier backups have another key
     includes_other_keys: bool = False  # retention may remove those backups
 
@@ -255,6 +257,7 @@ class Backup:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
         self.slots = SlotCounts()
+        self.evicted_keys = 0
         self.stale: list[tuple[Staleness, int]] = []  # each with the time of its snapshot
         check_key(target, self.system, store, options)
         self.predecessors = set(store.folders())
@@ -335,6 +338,9 @@ class Backup:
                 site=site,
             )
         check_omitted(snapshot, self.options, self.print_line)
+        if isinstance(snapshot, ScanSnapshot):
+            self.evicted_keys += sum(each.keys for each in snapshot.evictions)
+        self.source.on_end(snapshot)
         self.check_record(record, node, self.source.info, slots)
         for stale in filter(
             None, (self.source.staleness, site.staleness(record.taken_ms + record.clock_lead_ms))
@@ -475,7 +481,8 @@ def create_backup(target: Target, store: Store, options: BackupOptions, print_li
             print_line("slots moved meanwhile; starting over")
             runtime.sleep(RETRY_S * attempt)
     manifest = backup.finish()
-    print_line(summary_line(manifest))
+    options.on_evicted(backup.evicted_keys)
+    print_line(qualified(summary_line(manifest), backup.evicted_keys))
     backup.apply_retention()
     return manifest
 

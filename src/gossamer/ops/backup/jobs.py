@@ -78,6 +78,7 @@ def run_backup(source: Target, location: str, options: BackupOptions, document: 
         if planned.stale:
             print_error(f"nothing would be removed, because the data is stale: {planned.stale}")
         return UNHEALTHY if planned.stale and options.keep else 0
+    options.on_evicted = lambda count: document.update(evicted_keys=count)
     manifest = create_backup(source, store, options, print_line)
     document.update(
         manifest.document(), keys=manifest.key_count(), stored_bytes=manifest.stored_bytes(), problems=[]

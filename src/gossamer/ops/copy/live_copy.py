@@ -39,6 +39,7 @@ from gossamer.ops.copy.source_pause import PAUSE_MS, TIMEOUT_S, HeldPause, Pause
 from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import MARKER, DataError, KeyTally, Name, Scope, label, loss_lines
 from gossamer.ops.data.destination import InfoSnapshot, check_databases
+from gossamer.ops.data.evictions import qualified
 from gossamer.ops.data.live_source import check_followable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_target import refusal_text, unnamed_primary
@@ -346,11 +347,13 @@ class LiveCopy(CopyJob):
             )
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
+            evicted_keys = sum(each.keys for each in comparison.evictions())
             self.pause_replicas(on_failure)
             self.marker.remove()
             self.confirm_switch(paused, deadline_s)
             on_failure.pop_all()
-        self.print_line(f"compared {number_of(comparison.source_keys, 'key')}: {differences or 'equal'}")
+        verdict = qualified(differences or "equal", evicted_keys)
+        self.print_line(f"compared {number_of(comparison.source_keys, 'key')}: {verdict}")
         return (
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
             f"paused for {PAUSE_MS // 1000} s unless it restarts: it is safe to switch the clients now"

@@ -25,10 +25,12 @@ from gossamer.ops.copy.change_log import ChangeLog
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, slot_ranges
 from gossamer.ops.copy.copy_shards import ReadKeys, ShardCopy, SourceChanged, SourceShards
 from gossamer.ops.copy.counter_checks import CounterChecks
-from gossamer.ops.copy.offset_reader import OffsetReader, Reading
+from gossamer.ops.copy.offset_reader import OffsetReader
 from gossamer.ops.data.dataset import KeyTally, Name, key_text, label, library_name
 from gossamer.ops.data.destination import EVICTED, InfoSnapshot, carry_libraries
+from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.large_values import Reading
 from gossamer.ops.data.router import Request, Router
 from gossamer.ops.data.series_rules import LOST_RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import (
@@ -294,12 +296,13 @@ class Mirror:
 
     def worth_keeping(self, refused: list[Entry]) -> set[Name]:
         """A full target keeps the older value of a key, unless that takes the room for a much smaller new one."""
-        requests = [Request(each.db_index, each.key, [["DUMP", each.key]]) for each in refused]
-        self.writing.run_checked(requests)
+        held = KeyReader(self.writing, holds_streams=True).read(
+            [(each.db_index, each.key) for each in refused]
+        )
         return {
-            (entry.db_index, entry.key)
-            for entry, request in zip(refused, requests, strict=True)
-            if isinstance(old := request.replies[0], bytes) and len(old) < 2 * len(entry.value) + SMALL_BYTES
+            name
+            for new, (name, old) in zip(refused, held, strict=True)
+            if old is not None and len(old.value) < 2 * len(new.value) + SMALL_BYTES
         }
 
     def by_offset(

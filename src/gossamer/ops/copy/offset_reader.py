@@ -2,13 +2,13 @@
 
 DUMP and ROLE run in one transaction. The offset tells exactly which writes of the stream the value includes, so even
 a key that changes all the time can be copied once, and then follow the stream again. A key that cannot be read so,
-because its slot is moving or the server lacks a command, is read without an offset.
+because its slot is moving or the server lacks a command, is read without an offset. A large key gets its offset
+from `LargeValues`.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
@@ -17,24 +17,17 @@ from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import KeyTally, Name
-from gossamer.ops.data.key_reader import BATCH_BYTES, KeyReader
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_sizes import BATCH_BYTES, fitting
+from gossamer.ops.data.large_values import Reading
 from gossamer.ops.data.router import Pipeline, Router
 from gossamer.ops.data.server_info import may_have_protected_keys
-from gossamer.rdb.transfer.entries import Entry
 from gossamer.resp.pipelines import requests_bytes
 from gossamer.resp.reply_reader import ErrorReply
 
 FIRST_BATCH_KEYS: Final = 16
 BATCH_KEYS: Final = 4000
 TRANSACTION_KEYS: Final = 250  # the source serves no other client during a transaction
-
-
-@dataclass(slots=True)
-class Reading:
-    name: Name
-    entry: Entry | None
-    node: Address | None = None  # whose stream the offset belongs to; None without an offset
-    offset: int = -1
 
 
 class OffsetReader:
@@ -46,20 +39,31 @@ class OffsetReader:
 
     def read(self, names: list[Name], infos: dict[Address, Info], tally: KeyTally) -> list[Reading]:
         """Read a batch, in the order of the databases. `infos` are the primaries' recent INFO. Raises DataError."""
-        reader = KeyReader(self.router, tally)
+        reader = KeyReader(self.router, tally, holds_streams=True)
+        for address, info in infos.items():
+            reader.sizes.add(address, info)
         found: dict[Name, Reading] = {}
         # Protection from eviction needs a second request, so its state would not be that of the offset.
         reader.protecting = {address: may_have_protected_keys(info) for address, info in infos.items()}
         if self.has_offsets:
             plain = [name for name in names if reader.protecting.get(self.router.owner_of(name[1])) is False]
-            for pipeline, transactions in self.send(plain):
-                self.receive(pipeline, transactions, reader, found)
+            sizes = dict(zip(plain, reader.sizes.of(plain), strict=True))
+            reader.large.wants_offsets = True
+            large = {name: size for name, size in sizes.items() if reader.sizes.is_large(name, size)}
+            found = {reading.name: reading for reading in reader.large.read(large)}
+            reader.large.wants_offsets = False
+            left = [name for name in plain if name not in found]
+            while left:
+                count = fitting([sizes[name] for name in left], reader.sizes.batch_bytes())
+                for pipeline, transactions in self.send(left[:count]):
+                    self.receive(pipeline, transactions, reader, found)
+                left = left[count:]
         for name, entry in reader.read([name for name in names if name not in found]):
             found[name] = Reading(name, entry)
         self.lacks_protection = reader.lacks_protection
         size_bytes = sum(len(each.entry.value) for each in found.values() if each.entry)
-        fitting = BATCH_BYTES * len(names) // (size_bytes + 1)
-        self.batch_keys = max(1, min(BATCH_KEYS, max(self.batch_keys, 8 * len(names)), fitting))
+        most = BATCH_BYTES * len(names) // (size_bytes + 1)
+        self.batch_keys = max(1, min(BATCH_KEYS, max(self.batch_keys, 8 * len(names)), most))
         return [found[name] for name in sorted(found)]
 
     def send(self, names: list[Name]) -> list[tuple[Pipeline, list[list[Name]]]]:

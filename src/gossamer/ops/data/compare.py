@@ -18,10 +18,15 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.reports import Info
+from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import KeyTally, Name, Scope, label, library_name
 from gossamer.ops.data.digest import Digest, digest_of
 from gossamer.ops.data.digest_table import DigestTable
+from gossamer.ops.data.evictions import Eviction, evictions_between
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
@@ -116,6 +121,10 @@ class SideReader:
         self.is_read = False
         self.is_stopped = False
         self.error: BaseException | None = None
+        self.first_infos = self.infos()
+
+    def infos(self) -> dict[Address, Info]:
+        return self.router.on_primaries(info_of) if self.router else {}
 
     def read(self, prepare: Prepare | None = None, others: Sequence[SideReader] = ()) -> None:
         """Read the whole side. Stops if one of `others` fails.
@@ -131,6 +140,10 @@ class SideReader:
                 if self.is_live:
                     self.large.update(large_names(batch, LARGE_BYTES))
                 del batch  # a large value is freed before the next one is read
+        scope = self.reader.scope
+        for part in self.parts:  # a server may have compressed these
+            names = [name for name, size_bytes in part.large_keys.items() if size_bytes >= LARGE_BYTES]
+            self.large.update((scope.target_db(db_index), key) for db_index, key in names)
         self.is_read = True
 
     def run(self) -> None:
@@ -196,6 +209,11 @@ class Comparison:
         self.target_keys = 0
         self.expired = 0  # keys that are on one side only because they have expired
         self.settled = 0  # keys that were equal when they were read again
+
+    def evictions(self) -> list[Eviction]:
+        """What the live sides have evicted since the comparison began. Keys that both have evicted look equal."""
+        found = [each for side in self.sides for each in evictions_between(side.first_infos, side.infos())]
+        return list({each.address: each for each in found}.values())  # two databases may be on one server
 
     def moment_ms(self) -> int:
         """The time of the comparison. A key that expires by then may be absent from either side."""
@@ -316,10 +334,10 @@ class Comparison:
         """Add these keys to the suspects, so that they are read again."""
         self.suspects.add_all((name, Suspect(None, None).record()) for name in names)
 
-    def drop_if_equal(self, name: Name, source: Entry | None, target: Entry | None) -> None:
+    def drop_if_equal(self, name: Name, source: Digest | None, target: Digest | None) -> None:
         """For a suspect that the caller has read again."""
         suspect = Suspect.of_record(self.suspects.pop(name))
-        suspect.source, suspect.target = (digest_of(each) if each else None for each in (source, target))
+        suspect.source, suspect.target = source, target
         if self.verdict(suspect, self.moment_ms()):
             self.suspects.add(name, suspect.record())
 
@@ -335,8 +353,8 @@ class Comparison:
                 large = batch.keys() & self.large
                 if reads_again:
                     self.read_again({name: batch[name] for name in batch if name not in large}, *readers)
-                    for name in sorted(large) if with_large else ():  # other clients get a turn in between
-                        self.read_again({name: batch[name]}, *readers)
+                    if large and with_large:
+                        self.read_large_again({name: batch[name] for name in sorted(large)}, *readers)
                 at_ms, differing = self.moment_ms(), []
                 for name, suspect in batch.items():
                     if (name in large and not with_large) or self.verdict(suspect, at_ms):
@@ -364,6 +382,28 @@ class Comparison:
                 before, suspect.target = suspect.target, digest_again(suspect.target, entry, target)
                 if not source:
                     suspect.is_changing = has_changed(before, suspect.target)
+
+    def read_large_again(
+        self, batch: dict[Name, Suspect], source: KeyReader | None, target: KeyReader | None
+    ) -> None:
+        """Reading takes seconds, so both sides are read at once: a key that changes meanwhile could not be equal."""
+
+        def read(reader: KeyReader) -> None:
+            names = {self.scope.in_source(n) if reader is source else n: each for n, each in batch.items()}
+            sizes = dict(zip(names, reader.sizes.of(list(names)), strict=True))
+            for name, entry in reader.read_large(sizes):
+                suspect = names[name]
+                before = suspect.source if reader is source else suspect.target
+                after = digest_again(before, entry, reader)
+                del entry
+                if reader is source:
+                    suspect.source = after
+                else:
+                    suspect.target = after
+                if reader is (source or target):
+                    suspect.is_changing = has_changed(before, after)
+
+        in_parallel(read, [reader for reader in (source, target) if reader])
 
     def differing_keys(self) -> Iterator[tuple[Name, Loss]]:
         self.maybe_expired = 0

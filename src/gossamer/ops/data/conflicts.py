@@ -67,7 +67,7 @@ def holds_each(reader: KeyReader, entries: list[Entry]) -> Iterator[bool]:
 def holds_huge(reader: KeyReader, entry: Entry) -> bool:
     serialized = (entry.value_type, hash(entry.value))
     with value_on_disk(entry):
-        [present] = reader.read_batch([(entry.db_index, entry.key)])
+        present = reader.read_one((entry.db_index, entry.key))
         if present is None or not both_or_neither_expire(entry, present):
             return False
         if (present.value_type, hash(present.value)) == serialized:

@@ -74,6 +74,9 @@ class Part:
     uncompressed_bytes: int = (
         0  # the memory that a live part's data needs elsewhere, if its server compresses
     )
+    large_keys: dict[Name, int] = field(
+        default_factory=dict
+    )  # see `ScanSnapshot.large`; known once it is read
     state: dict[str, object] | None = None  # for a part from a store: see backup/resumption.py
     growth_ms: int = 0  # for the end of an archive: how much earlier it may have ended when it was restored
 

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.keyspace.compression.compressor import LARGE_STRING_BYTES, looks_like_bitmap
-from gossamer.ops.common.amounts import number_of, size_text
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.guard import is_dry_run
@@ -34,6 +34,7 @@ from gossamer.ops.data.dropped_keys import (
     may_evict,
     read_drop_counters,
 )
+from gossamer.ops.data.evictions import evictions_between, limit_text
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.replicated_writes import await_replicas
 from gossamer.ops.data.router import NoDatabase, Router, RouterLink, SystemRouter, is_transient
@@ -75,11 +76,6 @@ def memory_if_compressed(entry: Entry) -> int:
     if is_packed or entry.value_type == TYPE_LIST_QUICKLIST_2:
         return min(needed, 2 * (len(entry.value) + len(entry.key) + KEY_OVERHEAD_BYTES))
     return needed
-
-
-def limit_text(fields: Info) -> str:
-    limit = fields.number("maxmemory")
-    return f"maxmemory {'unknown' if limit is None else size_text(limit)}"
 
 
 class InfoSnapshot:
@@ -127,13 +123,7 @@ class InfoSnapshot:
 
     def evictions_since(self, before: InfoSnapshot) -> str:
         """A sentence about the keys that were evicted meanwhile; empty if there are none."""
-        found = []
-        for address, fields in self.nodes.items():
-            count = fields.growth_since(before.nodes.get(address, fields), "evicted_keys")
-            if count is not None and count > 0:
-                limit = f"{limit_text(fields)}, {fields.get('maxmemory_policy') or 'unknown policy'}"
-                found.append(f"{address} evicted {number_of(count, 'key')} ({limit})")
-        return ", ".join(found)
+        return ", ".join(map(str, evictions_between(before.nodes, self.nodes)))
 
 
 def select_databases(router: Router, scope: Scope, databases: Iterable[int]) -> None:

@@ -1,16 +1,20 @@
-"""Reads single keys of a live system by DUMP. Only a null reply means that a key is absent."""
+"""Reads single keys of a live system: by DUMP, unless they are large (large_values.py).
+
+Only a null reply means that a key is absent.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import text_of
 from gossamer.ops.common.refusals import is_denial, reply_cause
-from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import TIME_MAX_MS, DataError, KeyTally, Name, key_text, label
+from gossamer.ops.data.key_sizes import BATCH_BYTES, KeySizes, fitting
+from gossamer.ops.data.large_values import LargeValues
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.ops.data.server_info import may_have_protected_keys
 from gossamer.rdb.format import (
@@ -18,6 +22,7 @@ from gossamer.rdb.format import (
     TYPE_HASH,
     VERSION_VALKEY,
     VERSION_WITH_MEMBER_EXPIRY,
+    at_least,
     type_of_byte,
 )
 from gossamer.rdb.input import Input
@@ -31,7 +36,6 @@ from gossamer.resp.reply_reader import ErrorReply
 
 FIRST_BATCH_KEYS: Final = 4
 BATCH_KEYS: Final = 1000
-BATCH_BYTES: Final = 4 << 20
 NO_KEY: Final = -2
 UNKNOWN_PROTECTION: Final = Loss(
     "keys that may have lost their protection from eviction (BLESS GET is denied)"
@@ -73,9 +77,12 @@ class KeyReader:
     """Reads keys in pipelined batches. `version` is the RDB version of the last value read.
 
     `tally` gets a note of the keys whose protection from eviction cannot be read.
+    For `holds_streams`, see `LargeValues`.
     """
 
-    def __init__(self, router: Router, tally: KeyTally | None = None) -> None:
+    def __init__(self, router: Router, tally: KeyTally | None = None, holds_streams: bool = False) -> None:
+        self.sizes = KeySizes(router)
+        self.large = LargeValues(self.sizes, holds_streams)
         self.router = router
         self.tally = tally
         self.expiry_command = "PEXPIRETIME"  # exact, but absent before Redis 7
@@ -87,13 +94,37 @@ class KeyReader:
 
     def read(self, names: Sequence[Name]) -> Iterator[tuple[Name, Entry | None]]:
         """Each name with its entry, in order. Raises DataError."""
-        start = 0
-        while start < len(names):
-            batch = names[start : start + self.batch_keys]
-            start += len(batch)
-            entries = self.read_batch(batch)
-            self.adapt(len(batch), sum(len(entry.value) for entry in entries if entry))
-            yield from zip(batch, entries, strict=True)
+        for first in range(0, len(names), self.most_keys):
+            left = names[first : first + self.most_keys]
+            sizes = self.sizes.of(left)
+            while left:
+                count = fitting(sizes[: self.batch_keys], self.sizes.batch_bytes())
+                if self.sizes.is_large(left[0], sizes[0]):
+                    count = 1
+                    yield from self.read_large({left[0]: sizes[0]})
+                else:
+                    entries = self.dump(left[:count])
+                    self.adapt(count, sum(len(entry.value) for entry in entries if entry))
+                    yield from zip(left[:count], entries, strict=True)
+                left, sizes = left[count:], sizes[count:]
+
+    def read_one(self, name: Name) -> Entry | None:
+        ((_, entry),) = self.read([name])
+        return entry
+
+    def read_large(self, sizes: Mapping[Name, int]) -> Iterator[tuple[Name, Entry | None]]:
+        """Keys that may be large, one at a time and in any order, so that they can share a snapshot."""
+        left = dict(sizes)
+        for reading in self.large.read({n: size for n, size in left.items() if self.sizes.is_large(n, size)}):
+            del left[reading.name]
+            if reading.entry is not None:
+                self.version = at_least(self.version, self.large.version)
+                if self.may_be_protected(*reading.name):
+                    self.read_protection([reading.entry])
+            yield reading.name, reading.entry
+            del reading  # a value is freed before the next one is read
+        for name in left:
+            yield name, self.dump([name])[0]
 
     def adapt(self, keys: int, size_bytes: int) -> None:
         """Choose the size of the next batch from that of the last."""
@@ -113,7 +144,8 @@ class KeyReader:
         self.version = int.from_bytes(payload[-10:-8], "little")
         return entry_of_payload(name, payload, min(base_ms + expiry, TIME_MAX_MS) if expiry >= 0 else -1)
 
-    def read_batch(self, names: Sequence[Name]) -> list[Entry | None]:
+    def dump(self, names: Sequence[Name]) -> list[Entry | None]:
+        """Read keys whole, whatever their size."""
         requests = [Request(db, key, (("DUMP", key), (self.expiry_command, key))) for db, key in names]
         try:
             self.router.run(requests)
@@ -134,7 +166,7 @@ class KeyReader:
                 entries.append(entry)
             elif is_exact and not isinstance(payload, ErrorReply):
                 self.expiry_command = "PTTL"
-                return self.read_batch(names)
+                return self.dump(names)
             else:
                 reason = text_of(error.message) if error else "unexpected reply to DUMP"
                 raise DataError(
@@ -148,7 +180,7 @@ class KeyReader:
         return entries
 
     def read_pipelined(self, db_index: int, keys: list[bytes]) -> list[Entry]:
-        """The keys that exist, in any order. Only those without a regular reply take the slower `read_batch`."""
+        """The keys that exist, in any order. Only those without a regular reply take the slower `dump`."""
         found: list[Entry] = []
         unread: list[bytes] = []
         for address, group in self.router.by_owner(keys).items():
@@ -164,16 +196,14 @@ class KeyReader:
                     found.append(entry)
                 elif payload is not None:
                     unread.append(key)
-        return found + [each for each in self.read_batch([(db_index, key) for key in unread]) if each]
+        return found + [each for each in self.dump([(db_index, key) for key in unread]) if each]
 
     def may_be_protected(self, db_index: int, key: bytes) -> bool:
         """Each node is asked once. Its RDB version does not tell: Gossamer keeps the marks in every mode."""
         address = self.router.owner_of(key)
         if address not in self.protecting:
-            request = Request(db_index, key, (("INFO",),))
-            self.router.run([request])
-            if isinstance(info := request.replies[0], bytes):
-                self.protecting[address] = may_have_protected_keys(Info.parse(info, address))
+            if info := self.sizes.node_of((db_index, key)).info:
+                self.protecting[address] = may_have_protected_keys(info)
             else:
                 self.protecting[address] = VERSION_WITH_MEMBER_EXPIRY <= self.version < VERSION_VALKEY
         return self.protecting[address]

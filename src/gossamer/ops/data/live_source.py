@@ -21,7 +21,7 @@ from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.replication import ReplicationStatus, would_lose
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope
+from gossamer.ops.data.dataset import DataError, Name, Part, PrintLine, Scope
 from gossamer.ops.data.replica_snapshot import (
     ClosedOnRequest,
     ReadTooSlowly,
@@ -116,6 +116,8 @@ class LiveSource:
         self.wants_current = wants_current
         self.scope = scope  # a hint: other keys need not be read
         self.may_use_mget = False  # see ScanSnapshot
+        self.reports_evictions = True  # during a scan; otherwise the caller does
+        self.large_keys: dict[Name, int] = {}  # those that the scans have found
         self.layout = Layout(target)
         self.named = named_replica(target, self.layout.system)
         self.pinned: DiscoveredNode | None = None  # the named replica, if no other node may replace it
@@ -293,7 +295,14 @@ class LiveSource:
             return result
 
     def open_shard(self, shard: Shard) -> Readable:
-        return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self.layout, shard))
+        return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self, shard))
+
+    def on_end(self, snapshot: Readable) -> None:
+        if isinstance(snapshot, ScanSnapshot):
+            self.large_keys.update(snapshot.large)
+            for eviction in snapshot.evictions if self.reports_evictions else ():
+                self.print_line(f"warning: {eviction} while it was read; they may be missing")
+            snapshot.evictions = []
 
     @cached_property
     def has_shared_definitions(self) -> bool:
@@ -306,6 +315,7 @@ class LiveSource:
     def part(self, shard: Shard) -> Part:
         nodes = [pinned] if (pinned := self.pin(shard)) else candidates(shard)
         part = Part(str(nodes[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
+        part.large_keys = self.large_keys
         if self.layout.system.kind == "cluster":
             part.slots = shard.primary.slots
             part.shares_definitions = self.has_shared_definitions
@@ -327,10 +337,10 @@ class LiveSource:
 class SlotCheckedSnapshot:
     """A snapshot that has begun to arrive. Reading past the end of the last shard checks that no slot moved."""
 
-    def __init__(self, snapshot: Readable, layout: Layout, shard: Shard) -> None:
+    def __init__(self, snapshot: Readable, source: LiveSource, shard: Shard) -> None:
         self.snapshot = snapshot
-        self.layout = layout
-        self.is_last = shard is layout.shards[-1]
+        self.source, self.layout = source, source.layout
+        self.is_last = shard is self.layout.shards[-1]
         self.head = snapshot.read(HEAD_BYTES)
 
     def read(self, size: int) -> bytes:
@@ -340,8 +350,10 @@ class SlotCheckedSnapshot:
         except DataError:
             self.layout.check_unchanged()  # if the layout changed, report that instead
             raise
-        if not data and self.is_last:
-            self.layout.check_unchanged()
+        if not data:
+            self.source.on_end(self.snapshot)
+            if self.is_last:
+                self.layout.check_unchanged()
         return data
 
     def close(self) -> None:

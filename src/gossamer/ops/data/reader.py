@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Container, Generator, Iterator, Sequence
 from contextlib import closing
-from io import BytesIO
 from itertools import pairwise
 from typing import Final
 
@@ -30,6 +29,7 @@ from gossamer.ops.data.dataset import (
 )
 from gossamer.ops.data.extras import CHANGING, Extras, describe_trailing_data
 from gossamer.ops.data.key_reader import entry_of_payload, make_entry
+from gossamer.ops.data.key_snapshot import SingleCopy
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.partitions import seen_keys
 from gossamer.rdb.analysis.key_fingerprints import KeyFingerprints
@@ -54,21 +54,6 @@ LOST_DUPLICATE: Final = Loss("keys that occur more than once in the source (the 
 LOST_IN_REPLAY: Final = Loss("replay with missing keys")
 EXTRA_IN_REPLAY: Final = Loss("replay with extra keys")
 OWNED, FOREIGN, IMPORTING = range(3)
-
-
-class SingleCopy(ValueJoiner):
-    """Collects a large value in a BytesIO, which returns its buffer uncopied; joining pieces would double memory."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.buffer = BytesIO()
-
-    def add(self, piece: bytes) -> None:
-        self.buffer.write(piece)
-
-    def pop_bytes(self) -> bytes:
-        buffer, self.buffer = self.buffer, BytesIO()
-        return buffer.getvalue()
 
 
 class Discarding(ValueJoiner):

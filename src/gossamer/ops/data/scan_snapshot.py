@@ -1,5 +1,7 @@
 """A snapshot of one node read by SCAN and DUMP, for servers that forbid replication, as managed services do.
 
+Keys that are too large for DUMP come last, and are read as `large_values.py` describes.
+
 Returns the bytes of an RDB file, as `ReplicaSnapshot` does. It is not a point in time: keys written meanwhile
 may or may not be included. Every other key is there exactly once, or reading fails. What exists outside keys
 and cannot be read, such as search indexes, is named in RDB aux fields (AUX_OMITTED).
@@ -7,6 +9,7 @@ and cannot be read, such as search indexes, is named in RDB aux fields (AUX_OMIT
 
 from __future__ import annotations
 
+import marshal
 from collections import deque
 from collections.abc import Generator, Iterator
 from typing import Final, NamedTuple
@@ -16,9 +19,19 @@ from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.inquiries import counted_info_of, info_of
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.dataset import AUX_OMITTED, MARKER, DataError, Scope, key_text
-from gossamer.ops.data.key_reader import BATCH_KEYS, FIRST_BATCH_KEYS, KeyReader
-from gossamer.ops.data.partitions import seen_keys
+from gossamer.ops.data.dataset import (
+    AUX_OMITTED,
+    MARKER,
+    DataError,
+    Name,
+    Scope,
+    key_text,
+    temporary_file_error,
+)
+from gossamer.ops.data.evictions import Eviction, evictions_between
+from gossamer.ops.data.key_reader import BATCH_KEYS, FIRST_BATCH_KEYS, KeyReader, make_entry
+from gossamer.ops.data.key_sizes import fitting
+from gossamer.ops.data.partitions import seen_keys, temporary_file
 from gossamer.ops.data.router import Pipeline, Router, scan_page
 from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_info import (
@@ -42,6 +55,7 @@ from gossamer.rdb.format import (
 from gossamer.rdb.transfer.conversion import can_hold
 from gossamer.rdb.transfer.dumped_keys import copy_dumps, copy_strings, count_strings, payload_bytes
 from gossamer.rdb.transfer.entries import Entry
+from gossamer.rdb.types.foreign import LOST_CONSUMER_TIMES, LOST_STREAM_COUNTERS
 from gossamer.rdb.types.templates import is_templated
 from gossamer.rdb.writer import Writer
 from gossamer.resp.pipelines import key_requests
@@ -110,6 +124,8 @@ class ScanSnapshot:
         self.before = NO_INFO  # the node's INFO before the scan
         self.copied_types = bytes(256)  # none until the version is known
         self.protected: set[bytes] = set()  # keys of the current database that are never evicted
+        self.large: dict[Name, int] = {}  # the keys that are too large for DUMP, with their estimated sizes
+        self.evictions: list[Eviction] = []  # known at the end
         self.selected = -1
         self.count = 0  # keys that were written, or are outside the scope
         self.steps = self.run()
@@ -138,6 +154,8 @@ class ScanSnapshot:
         """Write the snapshot step by step. Database 0 is always scanned: its first key may be new."""
         before = self.before = counted_info_of(self.link)
         self.may_use_mget = self.may_use_mget and not may_have_protected_keys(before)
+        self.reader.sizes.add(self.node.address, before)
+        protected_large: set[Name] = set()
         with seen_keys() as seen:
             for db_index in sorted({0, *before.databases()}):
                 if self.scope is None or self.scope.covers_db(db_index):
@@ -145,13 +163,43 @@ class ScanSnapshot:
                         self.protected_keys(db_index) if may_have_protected_keys(before) else set()
                     )
                     yield from self.read_database(db_index, seen)
+                    protected_large.update(
+                        n for n in self.large if n[0] == db_index and n[1] in self.protected
+                    )
+        for entry in self.large_entries():
+            self.protected = {entry.key} if (entry.db_index, entry.key) in protected_large else set()
+            self.write_entry(entry)
+            del entry
+            yield True
         after = info_of(self.link)
+        self.evictions = evictions_between({self.node.address: before}, {self.node.address: after})
         if after.has_restarted_since(before):
             raise DataError(f"{self.node.address} restarted while it was read")
         if self.scope is None or self.scope.db < 0:
             check_count(str(self.node.address), self.count, before, after)
         self.begin(VERSION_DEFAULT, before)
         self.writer.end()
+
+    def large_entries(self) -> Iterator[Entry]:
+        """Without a DUMP, only these values show which RDB version the file needs. Then they wait in a file."""
+        entries = (entry for _, entry in self.reader.read_large(self.large) if entry is not None)
+        if self.version or len(self.large) < 2:
+            yield from entries
+            return
+        try:
+            with temporary_file() as file:
+                count = 0
+                for each in entries:
+                    marshal.dump(
+                        ((each.db_index, each.key), each.value_type, each.value, each.expire_at_ms), file
+                    )
+                    count += 1
+                    del each
+                file.seek(0)
+                for _ in range(count):
+                    yield make_entry(*marshal.load(file))
+        except OSError as error:
+            raise temporary_file_error("use", error) from None
 
     def protected_keys(self, db_index: int) -> set[bytes]:
         """The keys that BLESS protects from eviction, which their DUMP payloads do not show."""
@@ -172,7 +220,7 @@ class ScanSnapshot:
         return keys
 
     def read_database(self, db_index: int, seen: KeyFingerprints) -> Iterator[bool]:
-        """Write one database. Each round trip pipelines the next SCAN with reads of the keys from earlier ones.
+        """Write one database. Each round trip pipelines the next SCAN, the sizes of the last page, and reads.
 
         SCAN comes first, because the next round trip needs its reply. While the values are small, that round trip
         begins before the replies to the reads are taken.
@@ -184,17 +232,25 @@ class ScanSnapshot:
         if self.before.databases().get(db_index, 0) > DISTANT_KEYS:
             if self.router.clock(self.node.address).error_ms >= DISTANT_MS:
                 reader.most_keys = page_keys = DISTANT_FACTOR * SCAN_KEYS
+        node = reader.sizes.nodes[self.node.address]
+        unmeasured: list[bytes] = []
         waiting: list[bytes] = []
+        sizes: list[int] = []  # of `waiting`
         dumped: list[bytes] = []  # keys for DUMP; between round trips, those that MGET did not return
         batches: deque[Batch] = deque()
-        while cursor is not None or waiting or dumped or batches:
-            strings, waiting = waiting[: reader.batch_keys], waiting[reader.batch_keys :]
+        while cursor is not None or unmeasured or waiting or dumped or batches:
+            if not node.command:  # no round trip is needed for the sizes
+                waiting, sizes = waiting + unmeasured, sizes + node.receive(db_index, unmeasured, None)
+                unmeasured = []
+            count = fitting(sizes[: reader.batch_keys], node.batch_bytes)
+            strings, waiting, sizes = waiting[:count], waiting[count:], sizes[count:]
             if not self.uses_mget:
                 strings, dumped = [], dumped + strings
             scan = (
                 [b"SCAN", cursor, b"COUNT", b"%d" % page_keys] if cursor and len(waiting) < page_keys else []
             )
             scanning = self.send(db_index, request_bytes(scan), 1) if scan else None
+            measuring = node.send(db_index, unmeasured)
             overlaps = False
             if dumped or strings:
                 batches.append(self.request(db_index, dumped, strings))
@@ -208,12 +264,20 @@ class ScanSnapshot:
                     if entry is not None:
                         self.write_entry(entry)
                         yield True
+            if unmeasured:
+                measured = node.receive(db_index, unmeasured, measuring)
+                if max(measured) >= node.large_bytes:
+                    small = dict(zip(unmeasured, measured, strict=True))
+                    for key in [key for key, size in small.items() if size >= node.large_bytes]:
+                        self.large[db_index, key] = small.pop(key)
+                    unmeasured, measured = list(small), list(small.values())
+                waiting, sizes, unmeasured = waiting + unmeasured, sizes + measured, []
             if scan:
                 (page,) = (scanning and scanning.wait()) or [None]
                 page = page if isinstance(page, list) else self.router.call(db_index, b"", *scan)
                 following, found = scan_page(page, self.node.address)
                 cursor = None if following == b"0" else following
-                waiting += self.in_scope(db_index, seen.unseen_keys(db_index, found))
+                unmeasured = self.in_scope(db_index, seen.unseen_keys(db_index, found))
             if not reader.is_exact():
                 yield True
 
@@ -313,7 +377,8 @@ class ScanSnapshot:
     def in_file_version(self, entry: Entry) -> Entry:
         """Re-encode an entry in the file's RDB version. Gossamer dumps each value in the oldest version possible."""
         encoded = encoded_for(entry, self.version)
-        if encoded.entry is None or encoded.lost:
+        # The server's own DUMP leaves these out of an older version too.
+        if encoded.entry is None or set(encoded.lost) - {LOST_CONSUMER_TIMES, LOST_STREAM_COUNTERS}:
             raise DataError(f"{self.node.address}: key {key_text(entry.key)} needs a newer RDB version")
         return encoded.entry
 

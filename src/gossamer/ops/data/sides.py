@@ -8,9 +8,11 @@ from dataclasses import dataclass, replace
 
 from gossamer.ops.common.client import Connection, unless_denied
 from gossamer.ops.common.discovery import DiscoveredNode, Shard
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import MARKER, DataError, Part, PrintLine, Scope
+from gossamer.ops.data.key_sizes import NodeSizes
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_info import libraries_of, search_data_of
@@ -67,11 +69,13 @@ def live_side(
 ) -> Iterator[Side]:
     """A live system as a comparison side. Its primaries are read by SCAN if possible, which avoids a fork.
 
+    That needs the right to measure keys, unless the servers are too small to have a large one.
+
     If the target names a replica, that replica is read; otherwise comparing it with its primary would prove nothing.
     Any cluster node stands for the whole cluster, unless `shard` is given.
     """
     source = LiveSource(target, print_line, scope=scope)
-    source.may_use_mget = True
+    source.may_use_mget, source.reports_evictions = True, False
     layout = source.layout
     layout.shards = [Shard(each.primary) for each in layout.shards]
     is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
@@ -96,6 +100,8 @@ def live_side(
             router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
             router.on_primaries(libraries_of)
             source.scans = scans and not any(router.on_primaries(search_data_of).values())
+            infos = router.on_primaries(info_of) if source.scans else {}
+            source.scans &= not any(NodeSizes(router, *each).is_blind() for each in infos.items())
         if not can_dump:
             print_line(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
         yield Side(source.parts(), router if can_dump else None)

@@ -23,6 +23,7 @@ from gossamer.ops.data.dataset import (
     loss_lines,
 )
 from gossamer.ops.data.destination import InfoSnapshot
+from gossamer.ops.data.evictions import qualified
 from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
@@ -83,12 +84,16 @@ def run_compare(
         comparison.scan()
         comparison.recheck(rounds)
         differences = comparison.differences(on_key=print_key if lists_keys else None)
+        evictions = comparison.evictions()
+    for eviction in evictions:
+        print_error(f"warning: {eviction} during the comparison")
+    evicted_keys = sum(each.keys for each in evictions)
     if not (comparison.source_keys or comparison.target_keys):
         warn_of_empty_selection(options)
     if document is not None:
-        document.update(comparison_document(comparison, differences))
+        document.update(comparison_document(comparison, differences), evicted_keys=evicted_keys)
     else:
-        print_comparison(comparison, differences, print_error if lists_keys else print_line)
+        print_comparison(comparison, differences, evicted_keys, print_error if lists_keys else print_line)
     return DIFFERENT if differences.counts else 0
 
 
@@ -96,7 +101,9 @@ def print_key(name: Name, what: Loss) -> None:
     print_line(f"{SHORT_NAMES[what]} {name[0]} {quote(name[1]).decode('ascii')}")
 
 
-def print_comparison(comparison: Comparison, differences: Losses, print_line: PrintLine) -> None:
+def print_comparison(
+    comparison: Comparison, differences: Losses, evicted_keys: int, print_line: PrintLine
+) -> None:
     print_line(
         f"source {number_of(comparison.source_keys, 'key')}, target {number_of(comparison.target_keys, 'key')}"
     )
@@ -120,7 +127,7 @@ def print_comparison(comparison: Comparison, differences: Losses, print_line: Pr
             f"{comparison.maybe_expired} of these keys may have expired, but a restore would have renewed their "
             "TTLs; --ttl keep judges them by their original times"
         )
-    print_line("NOT EQUAL" if differences.counts else "equal")
+    print_line("NOT EQUAL" if differences.counts else qualified("equal", evicted_keys))
 
 
 def comparison_document(comparison: Comparison, differences: Losses) -> Document:

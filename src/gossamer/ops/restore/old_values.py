@@ -18,7 +18,8 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.data.conflicts import HUGE_BYTES, both_or_neither_expire, holds_huge, value_on_disk
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, label, loss_lines
 from gossamer.ops.data.digest import same_value
-from gossamer.ops.data.key_reader import BATCH_BYTES, KeyReader
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_sizes import BATCH_BYTES
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.removed_keys import NOWHERE, WITHOUT_RULES, NoDirectory

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from itertools import groupby, islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
@@ -43,11 +43,14 @@ def in_batches(items: Iterator[tuple[Name, Loss, bool]]) -> Iterator[list[tuple[
         yield batch
 
 
-def audit(copy: StandbyCopy) -> tuple[int, str]:
-    """Returns how many keys were compared, and a description of the foreign writes; empty if there were none.
+class Audit(NamedTuple):
+    compared_keys: int
+    differences: str  # describes the foreign writes; empty if there were none
+    evicted_keys: int  # by both sites, meanwhile
 
-    It runs beside the thread that calls `copy.advance`. Afterwards, each key was seen equal or was written again.
-    """
+
+def audit(copy: StandbyCopy) -> Audit:
+    """Runs beside the thread that calls `copy.advance`. Afterwards, each key was seen equal or was written again."""
     job = comparing_job(copy.pair, copy.print_line)
     job.stop = copy.stop
     with job.reading, job.writing:
@@ -57,7 +60,7 @@ def audit(copy: StandbyCopy) -> tuple[int, str]:
                 return result
 
 
-def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
+def audit_once(copy: StandbyCopy, job: CopyJob) -> Audit | None:
     """None if the copy was repaired meanwhile, which explains any difference."""
     repairs, found, has_extra_keys = copy.mirror.repairs, Losses(), False
     with (
@@ -82,4 +85,5 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> tuple[int, str] | None:
         for names in differing.batches(BATCH_KEYS):
             copy.applier.mark_stale(names)
             copy.wait_for_checkpoint()
-        return comparison.source_keys, "; ".join(loss_lines(found, BY_SITE))
+        evicted_keys = sum(each.keys for each in comparison.evictions())
+        return Audit(comparison.source_keys, "; ".join(loss_lines(found, BY_SITE)), evicted_keys)

@@ -32,6 +32,7 @@ from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, Stream
 from gossamer.ops.copy.source_guard import ShardPosition, ranges_of, record_of
 from gossamer.ops.data.dataset import DataError, PrintLine
+from gossamer.ops.data.evictions import qualified
 from gossamer.ops.data.replica_snapshot import next_line, send_options
 from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.shards import data_shards
@@ -73,6 +74,7 @@ class Switched:
     generation: int
     compared_keys: int = 0
     write_pause_s: float = 0.0
+    evicted_keys: int = 0  # during the comparison
 
 
 def outcome(pair: Pair) -> Switched:
@@ -162,6 +164,7 @@ class Switchover:
         self.nodes: dict[Site, list[Address]] = {}
         self.restart_warnings: list[str] = []
         self.evicted: dict[str, int] = {}  # by the new site, up to the checkpoint of step 4
+        self.evicted_keys = 0  # by both sites, during the comparison
         copy.is_switching = True
 
     def run(self) -> Switched:
@@ -191,17 +194,18 @@ class Switchover:
                 f"warning: {self.new} has evicted {number_of(count, 'key')} since it got the last write"
             )
         generation = self.old.known_state.generation
-        return Switched(str(self.new), str(self.old), generation, compared_keys, round(pause_s, 3))
+        return Switched(
+            str(self.new), str(self.old), generation, compared_keys, round(pause_s, 3), self.evicted_keys
+        )
 
     def compare(self) -> int:
         self.print_line(f"comparing {self.old} with {self.new}")
         auditing = GrowingPool().submit(audit, self.copy)
         while not runtime.wait_for_futures([auditing], ROUND_S):
             self.copy.advance()
-        count, differences = auditing.result()
-        self.print_line(
-            f"compared {number_of(count, 'key')}: {f'repaired {differences}' if differences else 'equal'}"
-        )
+        count, differences, self.evicted_keys = auditing.result()
+        verdict = qualified(f"repaired {differences}" if differences else "equal", self.evicted_keys)
+        self.print_line(f"compared {number_of(count, 'key')}: {verdict}")
         copy = self.copy
         if missing := remaining_losses(
             copy.reading, copy.writing, copy.findings.losses, copy.advance, copy.indexes

@@ -105,7 +105,7 @@ class Upkeep:
         if not (was_writable or has_losses) or began_s < self.audit_s:
             return
         try:
-            differences = audit(self.copy)[1]
+            differences = audit(self.copy).differences
         except UNAVAILABLE as error:
             self.findings.set_warnings("comparison", [f"cannot compare the sites: {error}"])
         else:

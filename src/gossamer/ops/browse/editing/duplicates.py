@@ -18,7 +18,7 @@ def duplicate(source: DataSource, original: Name, copy: Name, shown_type: str = 
     """
     tally = KeyTally()
     with source.changing(), SourceRouter(source) as router:
-        (entry,) = KeyReader(router, tally).read_batch([original])
+        entry = KeyReader(router, tally).read_one(original)
         if entry is None:
             raise BrowseError("The key no longer exists.")
         is_foreign = entry.value_type in FOREIGN_TYPES  # only its server knows the name of such a type

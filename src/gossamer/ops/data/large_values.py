@@ -1,0 +1,152 @@
+"""Reads keys that are too large for DUMP (key_sizes.py), by the first method that works.
+
+1. In pieces (piece_reader.py). That needs a core type, and a key that does not change meanwhile.
+2. From a snapshot (key_snapshot.py), one for all such keys of a node. That needs the right to replicate.
+3. In pieces again, even if single elements are very large.
+
+The caller dumps whatever is left, after a warning, because no other method gives a state that the key really had.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.common.amounts import size_text
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.console import warn_once
+from gossamer.ops.common.memory_sizes import uncompressed_memory
+from gossamer.ops.common.targets import Address
+from gossamer.ops.data.dataset import TIME_MAX_MS, Name, key_text
+from gossamer.ops.data.key_sizes import KeySizes
+from gossamer.ops.data.key_snapshot import SNAPSHOT_FAILURES, KeySnapshot
+from gossamer.ops.data.piece_reader import PieceReader
+from gossamer.ops.data.router import Request
+from gossamer.ops.data.server_info import release_of
+from gossamer.ops.data.watched_key import Changed, NotInPieces, WatchedKey
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, at_least
+from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.transfer.entries import Entry, oldest_version
+
+ATTEMPTS: Final = 3
+# A live copy's streams wait during its reads. The snapshot of a larger node could outlast `repl-timeout`.
+BRIEF_SNAPSHOT_BYTES: Final = 1 << 30
+
+
+@dataclass(slots=True)
+class Reading:
+    name: Name
+    entry: Entry | None
+    node: Address | None = None  # whose stream the offset belongs to; None without an offset
+    offset: int = -1  # the replication offset at which the key had this value
+
+
+class LargeValues:
+    """With `holds_streams`, the caller is a live copy that waits. With `wants_offsets`, ROLE is asked for them."""
+
+    def __init__(self, sizes: KeySizes, holds_streams: bool = False, wants_offsets: bool = False) -> None:
+        self.sizes, self.router = sizes, sizes.router
+        self.holds_streams, self.wants_offsets = holds_streams, wants_offsets
+        self.version = VERSION_OLDEST_WRITTEN  # an RDB version that holds all values that were read
+        self.refusals: dict[Address, str] = {}  # why a node is not asked for a snapshot again
+
+    def read(self, sizes: Mapping[Name, int]) -> Iterator[Reading]:
+        """The keys in any order, except those that only DUMP can read."""
+        obstacles: dict[Name, str] = {}
+        for name, size_bytes in sizes.items():
+            try:
+                yield self.in_pieces(name, size_bytes)
+            except NotInPieces as obstacle:
+                obstacles[name] = str(obstacle)
+        for address, names in self.by_owner(list(obstacles)).items():
+            for reading in self.from_snapshot(address, names):
+                del obstacles[reading.name]
+                yield reading
+                del reading  # a value is freed before the next one is read
+        for name in obstacles:
+            try:
+                yield self.in_pieces(name, sizes[name], accepts_huge=True)
+            except NotInPieces as obstacle:
+                address = self.router.owner_of(name[1])
+                warn_once(
+                    f"{address}: key {key_text(name[1])} ({size_text(sizes[name])}) is read whole, which blocks the "
+                    f"server's clients and can evict keys. It cannot be read in pieces, because {obstacle}, or from "
+                    f"a snapshot ({self.refusals.get(address, 'that did not have the key')})"
+                )
+
+    def by_owner(self, names: list[Name]) -> dict[Address, list[Name]]:
+        groups = defaultdict(list)
+        for name in names:
+            groups[self.router.owner_of(name[1])].append(name)
+        return groups
+
+    def from_snapshot(self, address: Address, names: list[Name]) -> Iterator[Reading]:
+        """Only the keys that it has: another one may have moved to another node."""
+        memory_bytes = uncompressed_memory(self.sizes.node_of(names[0]).info) or 0
+        if self.holds_streams and memory_bytes > BRIEF_SNAPSHOT_BYTES:
+            self.refusals.setdefault(address, "the copy would have to wait too long for it")
+        if address in self.refusals:
+            return
+        try:
+            with closing(KeySnapshot(self.router, address)) as snapshot:
+                node = address if snapshot.offset >= 0 else None
+                for entry in snapshot.entries(names):
+                    self.version = at_least(self.version, int(oldest_version(entry.value_type)))
+                    yield Reading((entry.db_index, entry.key), entry, node, snapshot.offset)
+                    del entry
+        except SNAPSHOT_FAILURES as error:
+            self.refusals[address] = str(error)
+
+    def in_pieces(self, name: Name, size_bytes: int, accepts_huge: bool = False) -> Reading:
+        """Raises NotInPieces."""
+        request, obstacle = Request(*name, ()), NotInPieces()
+        for _ in range(ATTEMPTS):
+            address = request.asked or self.router.owner_of(name[1])
+            try:
+                asks = self.router.asks or request.asked is not None
+                with closing(WatchedKey(self.router, address, name, asks)) as key:
+                    return self.attempt(key, name, size_bytes, accepts_huge)
+            except Changed:
+                obstacle = Changed()  # without the traceback, which holds the pieces
+            except Refused as error:
+                obstacle = NotInPieces(f"the server replies: {error.text}")
+                if not self.router.redirect(request, error.error, address):
+                    if error.is_denial():
+                        break
+                    self.await_node(name)
+            except Unreachable as error:
+                obstacle = NotInPieces(f"the connection fails: {error.reason}")
+                self.await_node(name)
+        raise obstacle
+
+    def await_node(self, name: Name) -> None:
+        """The router waits for a failover or a restart, and raises DataError if the key stays out of reach."""
+        self.router.run([Request(*name, [("PTTL", name[1])])])
+
+    def attempt(self, key: WatchedKey, name: Name, size_bytes: int, accepts_huge: bool) -> Reading:
+        reading, attributes, node = Reading(name, None), KeyAttributes(), self.sizes.node_of(name)
+
+        def on_moment() -> None:
+            attributes.expire_at_ms = self.expiry_of(key, release_of(node.info) >= [7])
+            match key.ask_each(("ROLE",))[0] if self.wants_offsets else None:
+                case [b"master", int(offset), *_]:
+                    reading.node, reading.offset = key.address, offset
+
+        if found := PieceReader(key, size_bytes, node.large_bytes, accepts_huge, on_moment).read():
+            attributes.db_index, attributes.value_type = name[0], found[0]
+            reading.entry = Entry(name[1], found[1], attributes)
+            self.version = at_least(self.version, int(oldest_version(found[0])))
+        return reading
+
+    def expiry_of(self, key: WatchedKey, is_exact: bool) -> int:
+        try:
+            if is_exact:
+                return max(int(key.ask("PEXPIRETIME")), -1)
+        except Refused as error:
+            if not error.is_denial():
+                raise
+        ttl_ms = int(key.ask("PTTL"))
+        return min(self.router.now_ms(key.key) + ttl_ms, TIME_MAX_MS) if ttl_ms >= 0 else -1
