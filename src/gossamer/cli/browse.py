@@ -231,7 +231,7 @@ SUBCOMMANDS: Final = (
         json=Json.NONE,
         if_interrupted="",
         needs=f"{DISCOVERY} @read ping select asking client|no-touch command|getkeys cluster|info slowlog|len "
-        f"{SYMPTOMS} subscribe psubscribe ssubscribe &*",
+        f"watch multi exec {SYMPTOMS} subscribe psubscribe ssubscribe &*",
         details="The page is read-only without --allow-actions. Its password is printed at the start, or taken "
         "from $GOSSAMER_STAT_PASSWORD.",
         failures=failures,

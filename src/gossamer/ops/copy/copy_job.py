@@ -14,7 +14,7 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.compare import Comparison, Exempt
+from gossamer.ops.data.compare import LARGE_BYTES, Comparison, Exempt
 from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
@@ -64,14 +64,18 @@ class CopyJob:
                 self.reported.update(losses.counts)
                 self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
 
-    def compare(self, exempt: Exempt = ()) -> Comparison:
-        """Compare all keys, starting over while slots move or nodes fail. The caller closes the result."""
-        deadline_s, scans = 0.0, True
+    def compare(self, exempt: Exempt = (), defers_large: bool = False) -> Comparison:
+        """Compare all keys, starting over while slots move or nodes fail. The caller closes the result.
+
+        With `defers_large`, it calls `sift_large_keys` next. A large key that keeps changing is then left to that,
+        because snapshots of both sides would differ anyway.
+        """
+        deadline_s, scans, deferred_bytes = 0.0, True, LARGE_BYTES if defers_large else 0
         while True:
             try:
                 with ExitStack() as sides, ExitStack() as on_failure:
-                    source = self.side(sides, self.reading, self.scope, scans)
-                    target = self.side(sides, self.writing, self.scope.in_target(), scans)
+                    source = self.side(sides, self.reading, self.scope, scans, deferred_bytes)
+                    target = self.side(sides, self.writing, self.scope.in_target(), scans, deferred_bytes)
                     comparison = Comparison(source, target, self.scope, "keep", self.progress)
                     comparison.compares_protection = False  # its loss is noted, and does not fail a copy
                     on_failure.callback(comparison.close)
@@ -89,9 +93,18 @@ class CopyJob:
                 self.print_line(f"the comparison starts over: {error}")
                 runtime.sleep(RETRY_S)
 
-    def side(self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool) -> Side:
+    def side(
+        self, sides: ExitStack, router: SystemRouter, scope: Scope, scans: bool, deferred_bytes: int
+    ) -> Side:
         side = sides.enter_context(
-            live_side(router.target, scope, self.print_line, pins_replica=False, scans=scans)
+            live_side(
+                router.target,
+                scope,
+                self.print_line,
+                pins_replica=False,
+                scans=scans,
+                deferred_bytes=deferred_bytes,
+            )
         )
         side.router = router
         return side

@@ -16,9 +16,12 @@ from gossamer.rdb.loss import Loss
 
 
 def compare_beside(job: CopyJob, applier: Applier) -> Comparison:
-    """Compare all keys while the copy goes on, except those that it overwrites meanwhile. The caller closes it."""
+    """Compare all keys while the copy goes on, except those that it overwrites meanwhile.
+
+    The caller passes the result to `checked_differences`, and closes it.
+    """
     with closing(ChangeLog(applier.finder.names)) as changes, applier.logging(changes):
-        return job.compare(applier.pop_overwritten(changes))
+        return job.compare(applier.pop_overwritten(changes), defers_large=True)
 
 
 def checked_differences(

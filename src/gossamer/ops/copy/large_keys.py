@@ -57,7 +57,7 @@ class LargeSuspects:
             for name in sorted(comparison.large)
             if name in comparison.suspects
         ]
-        sizes = dict(zip(names, large.sizes.of(names), strict=True))
+        sizes = large.sizes.of_large(names)
         busy: list[Name] = []
         for name, size_bytes in sizes.items():
             try:
@@ -95,7 +95,7 @@ class LargeSuspects:
                     return names  # `LargeValues` tells the user if it cannot get one either
                 stop_at(address, snapshot.offset)
                 reader, copies = KeyReader(self.target, holds_streams=True), list(map(self.in_target, names))
-                for name, entry in reader.read_large(dict(zip(copies, reader.sizes.of(copies), strict=True))):
+                for name, entry in reader.read_large(reader.sizes.of_large(copies)):
                     held[name] = digest_or_none(entry)
                     del entry
             with suppress(*SNAPSHOT_FAILURES):  # likewise

@@ -320,7 +320,7 @@ class LiveCopy(CopyJob):
         with (
             closing(ChangeLog(self.applier.finder.names)) as changes,
             self.applier.logging(changes),
-            closing(self.compare()) as comparison,
+            closing(self.compare(defers_large=True)) as comparison,
             ExitStack() as on_failure,
         ):
             sift_large_keys(comparison, self.mirror.shards, self.mirror.synchronize)

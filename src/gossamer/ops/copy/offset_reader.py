@@ -18,7 +18,7 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import KeyTally, Name
 from gossamer.ops.data.key_reader import KeyReader
-from gossamer.ops.data.key_sizes import BATCH_BYTES, fitting
+from gossamer.ops.data.key_sizes import BATCH_BYTES, KeySizes, fitting
 from gossamer.ops.data.large_values import Reading
 from gossamer.ops.data.router import Pipeline, Router
 from gossamer.ops.data.server_info import may_have_protected_keys
@@ -33,13 +33,14 @@ TRANSACTION_KEYS: Final = 250  # the source serves no other client during a tran
 class OffsetReader:
     def __init__(self, router: Router) -> None:
         self.router = router
+        self.sizes = KeySizes(router)
         self.batch_keys = FIRST_BATCH_KEYS  # how many to read at once; it grows while the values are small
         self.has_offsets = True  # until the source denies one of the commands
         self.lacks_protection = False  # see `KeyReader`
 
     def read(self, names: list[Name], infos: dict[Address, Info], tally: KeyTally) -> list[Reading]:
         """Read a batch, in the order of the databases. `infos` are the primaries' recent INFO. Raises DataError."""
-        reader = KeyReader(self.router, tally, holds_streams=True)
+        reader = KeyReader(self.router, tally, holds_streams=True, sizes=self.sizes)
         for address, info in infos.items():
             reader.sizes.add(address, info)
         found: dict[Name, Reading] = {}

@@ -116,6 +116,7 @@ class SideReader:
         self.reader = DataReader(side.parts, scope, KeyTally(), progress)
         self.table = DigestTable()
         self.large: set[Name] = set()
+        self.deferred: set[Name] = set()  # large keys that the table lacks
         self.leads_ms = [0] * len(side.parts)  # how far each part's times are ahead of the reference clock
         self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
         self.is_read = False
@@ -144,6 +145,7 @@ class SideReader:
         for part in self.parts:  # a server may have compressed these
             names = [name for name, size_bytes in part.large_keys.items() if size_bytes >= LARGE_BYTES]
             self.large.update((scope.target_db(db_index), key) for db_index, key in names)
+            self.deferred.update((scope.target_db(db_index), key) for db_index, key in part.deferred_keys)
         self.is_read = True
 
     def run(self) -> None:
@@ -255,7 +257,7 @@ class Comparison:
     def match(self, exempt: DigestTable) -> None:
         """Find the suspects, after both sides were read."""
         ours, theirs = self.source.table, self.target.table
-        self.source_keys, self.target_keys = ours.count, theirs.count
+        self.source_keys, self.target_keys = (each.table.count + len(each.deferred) for each in self.sides)
         self.large = self.source.large | self.target.large
         if any(PROTECTION in each.reader.extras.omitted for each in self.sides):
             self.compares_protection = False  # `differences` says so
@@ -275,6 +277,7 @@ class Comparison:
                 )
                 self.suspects.add_all((each[:2], each[2:]) for each in found)
                 self.progress.advance(join.count)
+        self.suspect(self.source.deferred | self.target.deferred)
         ours.close()
         theirs.close()
 
@@ -346,6 +349,8 @@ class Comparison:
         left = 0
         old, self.suspects = self.suspects, KeyTable()
         readers = [KeyReader(side.router) if side.router else None for side in self.sides]
+        for reader in filter(None, readers):
+            reader.sizes.warns = False  # the first pass has shown which keys are large
         title = "rechecking" if reads_again else "checking differences"
         with old, self.progress.showing(title, old.count(), "keys"):
             for records in old.batches():
@@ -390,8 +395,7 @@ class Comparison:
 
         def read(reader: KeyReader) -> None:
             names = {self.scope.in_source(n) if reader is source else n: each for n, each in batch.items()}
-            sizes = dict(zip(names, reader.sizes.of(list(names)), strict=True))
-            for name, entry in reader.read_large(sizes):
+            for name, entry in reader.read_large(reader.sizes.of_large(list(names))):
                 suspect = names[name]
                 before = suspect.source if reader is source else suspect.target
                 after = digest_again(before, entry, reader)

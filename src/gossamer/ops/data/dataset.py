@@ -77,6 +77,9 @@ class Part:
     large_keys: dict[Name, int] = field(
         default_factory=dict
     )  # see `ScanSnapshot.large`; known once it is read
+    deferred_keys: set[Name] = field(
+        default_factory=set
+    )  # those of them that were left out; see `LargeValues`
     state: dict[str, object] | None = None  # for a part from a store: see backup/resumption.py
     growth_ms: int = 0  # for the end of an archive: how much earlier it may have ended when it was restored
 

@@ -80,8 +80,14 @@ class KeyReader:
     For `holds_streams`, see `LargeValues`.
     """
 
-    def __init__(self, router: Router, tally: KeyTally | None = None, holds_streams: bool = False) -> None:
-        self.sizes = KeySizes(router)
+    def __init__(
+        self,
+        router: Router,
+        tally: KeyTally | None = None,
+        holds_streams: bool = False,
+        sizes: KeySizes | None = None,
+    ) -> None:
+        self.sizes = sizes or KeySizes(router)
         self.large = LargeValues(self.sizes, holds_streams)
         self.router = router
         self.tally = tally

@@ -12,7 +12,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Sequence
-from functools import cached_property
 from itertools import accumulate
 from typing import Final, cast
 
@@ -39,6 +38,7 @@ SAMPLES: Final = 100_000  # about 10 ms
 MEASURING: Final = (
     b"*5\r\n$6\r\nMEMORY\r\n$5\r\nUSAGE\r\n$%%d\r\n%%b\r\n$7\r\nSAMPLES\r\n$3\r\n%d\r\n" % FIRST_SAMPLES
 )
+KEY_DENIED: Final = b"permissions to access"  # as opposed to the command
 LIST_EXPANSION: Final = 4  # at least this is assumed of a compressed list
 ELEMENT_BYTES: Final = 64  # the memory of an element, without its content
 FEW_ELEMENTS: Final = 4
@@ -85,54 +85,57 @@ class NodeSizes:
         self.is_compressed = saved_bytes(info) > 0
         memory_bytes = uncompressed_memory(info)
         self.may_have_large_keys = memory_bytes is None or memory_bytes >= self.large_bytes
+        self.allowed: str | None = (
+            None  # the first command for each key; empty: none is allowed; None: not tried
+        )
 
-    @cached_property
-    def command(self) -> str:
-        """The first command for each key; empty if none is needed or allowed."""
+    def command(self, name: Name) -> str:
+        """The first command for each key, which is tried on this one. Empty if none is needed or allowed."""
         if not self.may_have_large_keys:
             return ""
-        for command in ("MEMORY USAGE", "TYPE"):
-            if self.allows(*command.split(), "gossamer:size"):
-                return command
-        return ""
+        if self.allowed is None:
+            self.allowed = next((each for each in ("MEMORY USAGE", "TYPE") if self.allows(each, name)), "")
+        return self.allowed
 
-    def allows(self, *words: Word) -> bool:
-        """A user is asked about by ACL DRYRUN first, because a refused request would be added to ACL LOG."""
+    def allows(self, command: str, name: Name) -> bool:
+        """ACL DRYRUN is asked first, because a refused request would be added to ACL LOG."""
         user = self.router.access.user
+        words: list[Word] = [*command.split(), name[1]]
         if user not in ("", "default"):
-            verdict = self.on_node(("ACL", "DRYRUN", user, *words))
+            verdict = reply_to(self.router, name, "ACL", "DRYRUN", user, *words)
             if isinstance(verdict, bytes) and verdict != b"OK":
-                return b" key" in verdict  # only the made-up key is denied
-        reply = self.on_node(words)
-        return not (isinstance(reply, ErrorReply) and is_denial(reply.message)) or b" key" in reply.message
+                return KEY_DENIED in verdict
+        reply = reply_to(self.router, name, *words)
+        return not (isinstance(reply, ErrorReply) and is_denial(reply.message)) or KEY_DENIED in reply.message
 
-    def on_node(self, words: Sequence[Word]) -> Reply:
-        (reply,) = self.router.send(self.address, 0, requests_bytes([words]), 1).wait() or [None]
-        return reply
+    def is_blind(self, name: Name) -> bool:
+        """Whether a large key would go unnoticed."""
+        return self.may_have_large_keys and not self.command(name)
 
-    def is_blind(self) -> bool:
-        return self.may_have_large_keys and not self.command
+    def warn_if_blind(self, name: Name) -> None:
+        if self.is_blind(name):
+            warn_once(
+                f"{self.address} denies MEMORY USAGE and TYPE, so even large keys are read whole, which blocks its "
+                "clients; `gossamer acl` prints the permissions that a subcommand needs"
+            )
 
     def send(self, db_index: int, keys: list[bytes]) -> Pipeline | None:
         """Begin to measure keys. `receive` takes the result."""
-        if not keys or not self.command or self.router.asks:  # only `Router.run` adds ASKING
+        if (
+            not keys or not self.command((db_index, keys[0])) or self.router.asks
+        ):  # only `Router.run` adds ASKING
             return None
-        if self.command == "TYPE":
+        if self.allowed == "TYPE":
             data = key_requests([b"TYPE"], keys)
         else:
             data = b"".join([MEASURING % (len(key), key) for key in keys])
         return self.router.send(self.address, db_index, data, len(keys))
 
     def receive(self, db_index: int, keys: list[bytes], pipeline: Pipeline | None) -> list[int]:
-        if keys and self.is_blind():
-            warn_once(
-                f"{self.address} denies MEMORY USAGE and TYPE, so even large keys are read whole, which blocks its "
-                "clients; `gossamer acl` prints the permissions that a subcommand needs"
-            )
-        if not keys or not self.command:
+        if not keys or not self.command((db_index, keys[0])):
             return [0] * len(keys)
         replies = pipeline.wait() if pipeline else None
-        if self.command == "TYPE":
+        if self.allowed == "TYPE":
             if replies is None or ErrorReply in map(type, replies):
                 replies = self.ask(db_index, [(key, ("TYPE", key)) for key in keys])
             return self.by_elements(db_index, keys, replies)
@@ -204,6 +207,13 @@ class NodeSizes:
         return replies
 
 
+def reply_to(router: Router, name: Name, *words: Word) -> Reply:
+    """The reply of the node that has a key. It may be an error."""
+    request = Request(*name, [words])
+    router.run([request])
+    return request.replies[0]
+
+
 def measuring(key: bytes, samples: int) -> Sequence[Word]:
     return "MEMORY", "USAGE", key, "SAMPLES", samples
 
@@ -214,17 +224,20 @@ class KeySizes:
     def __init__(self, router: Router) -> None:
         self.router = router
         self.nodes: dict[Address, NodeSizes] = {}
+        self.warns = True  # of a node whose keys cannot be measured
 
     def add(self, address: Address, info: Info) -> NodeSizes:
-        self.nodes[address] = NodeSizes(self.router, address, info)
-        return self.nodes[address]
+        node = NodeSizes(self.router, address, info)
+        if address in self.nodes:
+            node.allowed = self.nodes[address].allowed
+        self.nodes[address] = node
+        return node
 
     def node_of(self, name: Name) -> NodeSizes:
         if (node := self.nodes.get(self.router.owner_of(name[1]))) is not None:
             return node
-        request = Request(*name, (("INFO",),))
-        self.router.run([request])
-        address, reply = self.router.owner_of(name[1]), request.replies[0]
+        reply = reply_to(self.router, name, "INFO")
+        address = self.router.owner_of(name[1])
         return self.add(address, Info.parse(reply, address) if isinstance(reply, bytes) else NO_INFO)
 
     def of_keys(self, db_index: int, keys: list[bytes]) -> dict[bytes, int]:
@@ -232,6 +245,8 @@ class KeySizes:
         sent = [(node, group, node.send(db_index, group)) for node, group in groups]
         sizes: dict[bytes, int] = {}
         for node, group, pipeline in sent:
+            if self.warns:
+                node.warn_if_blind((db_index, group[0]))
             sizes.update(zip(group, node.receive(db_index, group, pipeline), strict=True))
         return sizes
 
@@ -242,6 +257,12 @@ class KeySizes:
             databases[db_index].append(key)
         sizes = {db_index: self.of_keys(db_index, keys) for db_index, keys in databases.items()}
         return [sizes[db_index][key] for db_index, key in names]
+
+    def of_large(self, names: Sequence[Name]) -> dict[Name, int]:
+        """For keys that were large when they were last read. Where they cannot be measured, they still count so."""
+        sizes = {name: self.node_of(name).large_bytes for name in names if self.node_of(name).is_blind(name)}
+        others = [name for name in names if name not in sizes]
+        return sizes | dict(zip(others, self.of(others), strict=True))
 
     def is_large(self, name: Name, size_bytes: int) -> bool:
         return size_bytes > 0 and size_bytes >= self.node_of(name).large_bytes

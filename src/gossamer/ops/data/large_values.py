@@ -15,13 +15,12 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import warn_once
 from gossamer.ops.common.memory_sizes import uncompressed_memory
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import TIME_MAX_MS, Name, key_text
-from gossamer.ops.data.key_sizes import KeySizes
+from gossamer.ops.data.key_sizes import KeySizes, reply_to
 from gossamer.ops.data.key_snapshot import SNAPSHOT_FAILURES, KeySnapshot
 from gossamer.ops.data.piece_reader import PieceReader
 from gossamer.ops.data.router import Request
@@ -50,17 +49,24 @@ class LargeValues:
     def __init__(self, sizes: KeySizes, holds_streams: bool = False, wants_offsets: bool = False) -> None:
         self.sizes, self.router = sizes, sizes.router
         self.holds_streams, self.wants_offsets = holds_streams, wants_offsets
+        # Keys of this size are not read at all if pieces fail, because the caller reads them later; 0: no key.
+        self.deferred_bytes = 0
+        self.deferred: set[Name] = set()
         self.version = VERSION_OLDEST_WRITTEN  # an RDB version that holds all values that were read
         self.refusals: dict[Address, str] = {}  # why a node is not asked for a snapshot again
 
     def read(self, sizes: Mapping[Name, int]) -> Iterator[Reading]:
-        """The keys in any order, except those that only DUMP can read."""
+        """The keys in any order, except those that only DUMP can read. A deferred key has no entry."""
         obstacles: dict[Name, str] = {}
         for name, size_bytes in sizes.items():
             try:
                 yield self.in_pieces(name, size_bytes)
             except NotInPieces as obstacle:
-                obstacles[name] = str(obstacle)
+                if 0 < self.deferred_bytes <= size_bytes:
+                    self.deferred.add(name)
+                    yield Reading(name, None)
+                else:
+                    obstacles[name] = str(obstacle)
         for address, names in self.by_owner(list(obstacles)).items():
             for reading in self.from_snapshot(address, names):
                 del obstacles[reading.name]
@@ -72,7 +78,7 @@ class LargeValues:
             except NotInPieces as obstacle:
                 address = self.router.owner_of(name[1])
                 warn_once(
-                    f"{address}: key {key_text(name[1])} ({size_text(sizes[name])}) is read whole, which blocks the "
+                    f"{address}: key {key_text(name[1])} is large, and is read whole, which blocks the "
                     f"server's clients and can evict keys. It cannot be read in pieces, because {obstacle}, or from "
                     f"a snapshot ({self.refusals.get(address, 'that did not have the key')})"
                 )
@@ -102,6 +108,8 @@ class LargeValues:
 
     def in_pieces(self, name: Name, size_bytes: int, accepts_huge: bool = False) -> Reading:
         """Raises NotInPieces."""
+        if self.sizes.node_of(name).is_blind(name):
+            raise NotInPieces("the user lacks the permissions that `gossamer acl` prints")
         request, obstacle = Request(*name, ()), NotInPieces()
         for _ in range(ATTEMPTS):
             address = request.asked or self.router.owner_of(name[1])
@@ -124,7 +132,7 @@ class LargeValues:
 
     def await_node(self, name: Name) -> None:
         """The router waits for a failover or a restart, and raises DataError if the key stays out of reach."""
-        self.router.run([Request(*name, [("PTTL", name[1])])])
+        reply_to(self.router, name, "PTTL", name[1])
 
     def attempt(self, key: WatchedKey, name: Name, size_bytes: int, accepts_huge: bool) -> Reading:
         reading, attributes, node = Reading(name, None), KeyAttributes(), self.sizes.node_of(name)

@@ -118,6 +118,8 @@ class LiveSource:
         self.may_use_mget = False  # see ScanSnapshot
         self.reports_evictions = True  # during a scan; otherwise the caller does
         self.large_keys: dict[Name, int] = {}  # those that the scans have found
+        self.deferred_bytes = 0  # see LargeValues
+        self.deferred_keys: set[Name] = set()
         self.layout = Layout(target)
         self.named = named_replica(target, self.layout.system)
         self.pinned: DiscoveredNode | None = None  # the named replica, if no other node may replace it
@@ -287,6 +289,7 @@ class LiveSource:
             if self.scans:
                 connection.close()
                 snapshot = ScanSnapshot(node, self.access, Connection, self.scope, self.may_use_mget)
+                snapshot.reader.large.deferred_bytes = self.deferred_bytes
             else:
                 snapshot = self.request_snapshot(connection, on_failure)
             on_failure.callback(snapshot.close)
@@ -300,6 +303,7 @@ class LiveSource:
     def on_end(self, snapshot: Readable) -> None:
         if isinstance(snapshot, ScanSnapshot):
             self.large_keys.update(snapshot.large)
+            self.deferred_keys.update(snapshot.reader.large.deferred)
             for eviction in snapshot.evictions if self.reports_evictions else ():
                 self.print_line(f"warning: {eviction} while it was read; they may be missing")
             snapshot.evictions = []
@@ -315,7 +319,7 @@ class LiveSource:
     def part(self, shard: Shard) -> Part:
         nodes = [pinned] if (pinned := self.pin(shard)) else candidates(shard)
         part = Part(str(nodes[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
-        part.large_keys = self.large_keys
+        part.large_keys, part.deferred_keys = self.large_keys, self.deferred_keys
         if self.layout.system.kind == "cluster":
             part.slots = shard.primary.slots
             part.shares_definitions = self.has_shared_definitions

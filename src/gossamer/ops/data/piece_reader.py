@@ -119,7 +119,8 @@ class PieceReader:
     def pace(self, command: str) -> Pace:
         if not (length := self.key.ask(command)) and command != "XLEN":
             raise Changed
-        return Pace(length, self.size_bytes if length else 0, self.limit_bytes, self.accepts_huge)
+        copies = 2 if command == "ZCARD" else 1  # Gossamer stores each member twice
+        return Pace(length, self.size_bytes // copies if length else 0, self.limit_bytes, self.accepts_huge)
 
     def info(self) -> Info:
         """Read while the key is watched, so it counts this key's expiring elements."""

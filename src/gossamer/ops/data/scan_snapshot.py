@@ -171,6 +171,7 @@ class ScanSnapshot:
             self.write_entry(entry)
             del entry
             yield True
+        self.count += len(self.reader.large.deferred)
         after = info_of(self.link)
         self.evictions = evictions_between({self.node.address: before}, {self.node.address: after})
         if after.has_restarted_since(before):
@@ -239,9 +240,11 @@ class ScanSnapshot:
         dumped: list[bytes] = []  # keys for DUMP; between round trips, those that MGET did not return
         batches: deque[Batch] = deque()
         while cursor is not None or unmeasured or waiting or dumped or batches:
-            if not node.command:  # no round trip is needed for the sizes
-                waiting, sizes = waiting + unmeasured, sizes + node.receive(db_index, unmeasured, None)
-                unmeasured = []
+            if unmeasured and not node.command(
+                (db_index, unmeasured[0])
+            ):  # no round trip is needed for the sizes
+                node.warn_if_blind((db_index, unmeasured[0]))
+                waiting, sizes, unmeasured = waiting + unmeasured, sizes + [0] * len(unmeasured), []
             count = fitting(sizes[: reader.batch_keys], node.batch_bytes)
             strings, waiting, sizes = waiting[:count], waiting[count:], sizes[count:]
             if not self.uses_mget:

@@ -66,6 +66,7 @@ def live_side(
     pins_replica: bool = True,
     scans: bool = True,
     shard: Shard | None = None,
+    deferred_bytes: int = 0,
 ) -> Iterator[Side]:
     """A live system as a comparison side. Its primaries are read by SCAN if possible, which avoids a fork.
 
@@ -76,6 +77,7 @@ def live_side(
     """
     source = LiveSource(target, print_line, scope=scope)
     source.may_use_mget, source.reports_evictions = True, False
+    source.deferred_bytes = deferred_bytes
     layout = source.layout
     layout.shards = [Shard(each.primary) for each in layout.shards]
     is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
@@ -101,7 +103,7 @@ def live_side(
             router.on_primaries(libraries_of)
             source.scans = scans and not any(router.on_primaries(search_data_of).values())
             infos = router.on_primaries(info_of) if source.scans else {}
-            source.scans &= not any(NodeSizes(router, *each).is_blind() for each in infos.items())
+            source.scans &= not any(NodeSizes(router, *each).is_blind((0, MARKER)) for each in infos.items())
         if not can_dump:
             print_line(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
         yield Side(source.parts(), router if can_dump else None)
