@@ -56,6 +56,7 @@ READING_SUBCOMMANDS: Final = {
     }.items()
 }
 ANY_ARGUMENTS: Final = READS | {name.upper() for name in READS}  # as the tools spell them
+WITH_MEMORY: Final = ANY_ARGUMENTS | {b"MEMORY"}
 BY_THIRD_ARGUMENT: Final[dict[tuple[bytes, ...], bool]] = {
     (b"acl", b"log", b"reset"): False,
     (b"cluster", b"migration", b"status"): True,
@@ -94,8 +95,10 @@ def command_name(request: Sequence[bytes]) -> str:
 
 def first_write(data: bytes, other_reads: Container[bytes] = ()) -> str | None:
     """The name of the first command in encoded requests that may change something."""
+    # The tools send MEMORY USAGE for every key, and decoding each request would triple their CPU time.
+    only_measures = data.count(b"6\r\nMEMORY") == data.count(b"6\r\nMEMORY\r\n$5\r\nUSAGE\r\n")
     try:
-        for request in requests_in(data, ANY_ARGUMENTS):
+        for request in requests_in(data, WITH_MEMORY if only_measures else ANY_ARGUMENTS):
             if not is_read(request) and request[0].lower() not in other_reads:
                 return command_name(request)
     except ValueError:
