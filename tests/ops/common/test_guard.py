@@ -27,6 +27,7 @@ def address():
         b"SET a 1\r\n",
         encode(["SET", "a", 1])[:-4],
         encode(["ACL", "LOG", "RESET"]),
+        encode(["MEMORY", "USAGE", "a"]) + encode(["MEMORY", "PURGE"]),
         encode(["SHUTDOWN"]),
         encode(["REPLCONF", "Quorum", "FORCE"]),
         encode(["NOSUCH"]),

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from gossamer.ops.data import compare
+from gossamer.ops.copy import copy_job
+from gossamer.ops.data import compare, key_sizes
 from sim.tools.systems import Replicated
 
 pytestmark = pytest.mark.slow
@@ -71,3 +72,42 @@ def test_a_switchover_reads_it_twice_and_outlasts_a_blocked_server(world, sides,
     world.before_request.append(block)
     world.succeed(f"standby switchover {sides.source} {sides.target}")
     assert sides.are_equal() and (sides.sent().count(DUMP), sides.sent().count(RESTORE)) == (4, 0)
+
+
+@pytest.fixture
+def undumpable(world, sides, monkeypatch):
+    """The key is too large for DUMP. Returns a function that makes it change with every request for a piece."""
+    for module in (key_sizes, copy_job):
+        monkeypatch.setattr(module, "LARGE_BYTES", 5000)
+    sides.source.value("DEL", "large")
+    sides.source.value("RPUSH", "large", *(random.Random(index).randbytes(200) for index in range(50)))
+
+    def change(sock, data):
+        if b"LRANGE" in data and sock.server is sides.source and b"PAUSE" not in sides.sent():
+            sides.source.call("RPOPLPUSH", "large", "large")
+
+    return lambda: world.before_request.append(change)
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_switch_never_dumps_it_and_still_repairs_it(sides, undumpable, is_busy, is_damaged):
+    run = sides.follow("restore --follow")
+    if is_busy:
+        undumpable()
+    if is_damaged:
+        sides.target.value("LSET", "large", 20, "foreign")
+    run.signal("SIGUSR1")
+    assert run.wait().status == 0 and sides.are_equal()
+    before, _, paused = sides.sent().partition(b"PAUSE")
+    assert DUMP not in before + paused and b"LRANGE" not in paused
+    assert before.count(RESTORE) == is_damaged
+    assert is_damaged or before.count(b"PSYNC") == is_busy
+
+
+def test_a_switchover_never_dumps_it(world, sides, undumpable):
+    sides.follow("standby run")
+    undumpable()
+    world.succeed(f"standby switchover {sides.source} {sides.target}")
+    assert sides.are_equal() and DUMP not in sides.sent()
+    assert RESTORE not in sides.sent()

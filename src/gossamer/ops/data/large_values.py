@@ -15,6 +15,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.datatypes.stream_ids import NotAnId
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import warn_once
 from gossamer.ops.common.memory_sizes import uncompressed_memory
@@ -31,6 +32,7 @@ from gossamer.rdb.reader import KeyAttributes
 from gossamer.rdb.transfer.entries import Entry, oldest_version
 
 ATTEMPTS: Final = 3
+UNEXPECTED_REPLY: Final = (LookupError, TypeError, ValueError, NotAnId)  # as from a server of another make
 # A live copy's streams wait during its reads. The snapshot of a larger node could outlast `repl-timeout`.
 BRIEF_SNAPSHOT_BYTES: Final = 1 << 30
 
@@ -53,6 +55,7 @@ class LargeValues:
         self.deferred_bytes = 0
         self.deferred: set[Name] = set()
         self.version = VERSION_OLDEST_WRITTEN  # an RDB version that holds all values that were read
+        self.snapshot_keys = 0  # how many were taken from snapshots
         self.refusals: dict[Address, str] = {}  # why a node is not asked for a snapshot again
 
     def read(self, sizes: Mapping[Name, int]) -> Iterator[Reading]:
@@ -70,6 +73,7 @@ class LargeValues:
         for address, names in self.by_owner(list(obstacles)).items():
             for reading in self.from_snapshot(address, names):
                 del obstacles[reading.name]
+                self.snapshot_keys += 1
                 yield reading
                 del reading  # a value is freed before the next one is read
         for name in obstacles:
@@ -128,6 +132,8 @@ class LargeValues:
             except Unreachable as error:
                 obstacle = NotInPieces(f"the connection fails: {error.reason}")
                 self.await_node(name)
+            except UNEXPECTED_REPLY as error:
+                raise NotInPieces(f"a reply has an unexpected form: {error!r}") from None
         raise obstacle
 
     def await_node(self, name: Name) -> None:

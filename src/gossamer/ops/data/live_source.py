@@ -10,6 +10,7 @@ from typing import Final, TypeVar
 from gossamer.base.copies import has_collapsed, objection
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.advice import recommended
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.commands import save_command
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
@@ -301,12 +302,17 @@ class LiveSource:
         return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self, shard))
 
     def on_end(self, snapshot: Readable) -> None:
+        """Call this once when a snapshot has been read."""
         if isinstance(snapshot, ScanSnapshot):
             self.large_keys.update(snapshot.large)
             self.deferred_keys.update(snapshot.reader.large.deferred)
+            if count := snapshot.reader.large.snapshot_keys:
+                self.print_line(
+                    f"note: {snapshot.node.address} gave a snapshot for {number_of(count, 'large key')} "
+                    "that could not be read in pieces"
+                )
             for eviction in snapshot.evictions if self.reports_evictions else ():
                 self.print_line(f"warning: {eviction} while it was read; they may be missing")
-            snapshot.evictions = []
 
     @cached_property
     def has_shared_definitions(self) -> bool:
@@ -345,6 +351,7 @@ class SlotCheckedSnapshot:
         self.snapshot = snapshot
         self.source, self.layout = source, source.layout
         self.is_last = shard is self.layout.shards[-1]
+        self.has_ended = False
         self.head = snapshot.read(HEAD_BYTES)
 
     def read(self, size: int) -> bytes:
@@ -355,7 +362,9 @@ class SlotCheckedSnapshot:
             self.layout.check_unchanged()  # if the layout changed, report that instead
             raise
         if not data:
-            self.source.on_end(self.snapshot)
+            if not self.has_ended:
+                self.source.on_end(self.snapshot)
+            self.has_ended = True
             if self.is_last:
                 self.layout.check_unchanged()
         return data
