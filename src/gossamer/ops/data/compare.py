@@ -116,6 +116,7 @@ class SideReader:
         self.reader = DataReader(side.parts, scope, KeyTally(), progress)
         self.table = DigestTable()
         self.large: set[Name] = set()
+        self.undumped: set[Name] = set()  # a server with little free memory has such keys below LARGE_BYTES
         self.deferred: set[Name] = set()  # large keys that the table lacks
         self.leads_ms = [0] * len(side.parts)  # how far each part's times are ahead of the reference clock
         self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
@@ -142,9 +143,11 @@ class SideReader:
                     self.large.update(large_names(batch, LARGE_BYTES))
                 del batch  # a large value is freed before the next one is read
         scope = self.reader.scope
-        for part in self.parts:  # a server may have compressed these
-            names = [name for name, size_bytes in part.large_keys.items() if size_bytes >= LARGE_BYTES]
-            self.large.update((scope.target_db(db_index), key) for db_index, key in names)
+        for part in self.parts:
+            for (db_index, key), size_bytes in part.large_keys.items():
+                self.undumped.add(name := (scope.target_db(db_index), key))
+                if size_bytes >= LARGE_BYTES:  # although the server may have compressed the value
+                    self.large.add(name)
             self.deferred.update((scope.target_db(db_index), key) for db_index, key in part.deferred_keys)
         self.is_read = True
 
@@ -351,11 +354,12 @@ class Comparison:
         readers = [KeyReader(side.router) if side.router else None for side in self.sides]
         for reader in filter(None, readers):
             reader.sizes.warns = False  # the first pass has shown which keys are large
+        slow = self.large | self.source.undumped | self.target.undumped
         title = "rechecking" if reads_again else "checking differences"
         with old, self.progress.showing(title, old.count(), "keys"):
             for records in old.batches():
                 batch = {name: Suspect.of_record(record) for name, record in records.items()}
-                large = batch.keys() & self.large
+                large = batch.keys() & slow
                 if reads_again:
                     self.read_again({name: batch[name] for name in batch if name not in large}, *readers)
                     if large and with_large:

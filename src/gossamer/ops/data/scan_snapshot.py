@@ -38,6 +38,7 @@ from gossamer.ops.data.server_info import (
     check_count,
     libraries_of,
     may_have_protected_keys,
+    release_of,
     search_data_of,
     version_for_all_keys,
 )
@@ -51,6 +52,7 @@ from gossamer.rdb.format import (
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
     VERSION_WITH_MEMBER_EXPIRY,
+    at_least,
 )
 from gossamer.rdb.transfer.conversion import can_hold
 from gossamer.rdb.transfer.dumped_keys import copy_dumps, copy_strings, count_strings, payload_bytes
@@ -183,6 +185,8 @@ class ScanSnapshot:
 
     def large_entries(self) -> Iterator[Entry]:
         """Without a DUMP, only these values show which RDB version the file needs. Then they wait in a file."""
+        if release_of(self.before) >= [7]:  # it may have function libraries
+            self.reader.version = at_least(self.reader.version, VERSION_DEFAULT)
         entries = (entry for _, entry in self.reader.read_large(self.large) if entry is not None)
         if self.version or len(self.large) < 2:
             yield from entries
