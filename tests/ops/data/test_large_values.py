@@ -2,12 +2,14 @@
 
 import json
 import random
+import threading
 
 import pytest
 
 from gossamer.ops.common.client import Connection
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from rdb.content import collect
-from support.servers import ServerProcess
+from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.data_path import AT_ONCE, data, do, fails, open_slot, succeeds
 
@@ -159,6 +161,33 @@ def test_queues_that_keep_changing_alike_are_equal(pair, monkeypatch):
     on_request(monkeypatch, b"LRANGE", lambda: [do(each, "RPUSH large x", "RPOP large") for each in pair])
     succeeds("compare", *pair)
     assert not dumped(pair[0]) | dumped(pair[1])
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param(PEERS[1], marks=pytest.mark.peers)])
+def test_a_busy_queue_is_compared_with_its_replica_at_one_offset(kind, is_damaged, monkeypatch):
+    with ServerProcess(kind, LOGGING) as primary, ServerProcess(kind, LOGGING) as replica:
+        do(primary, "SELECT 2", ["RPUSH", "large", *ELEMENTS])
+        do(replica, "CONFIG SET replica-read-only no", ["REPLICAOF", "127.0.0.1", primary.port])
+        replica.wait_for_info(master_link_status="up")
+        do(replica, "SELECT 2", *["LSET large 200 other"] * is_damaged)
+        leave_little_memory(primary, replica)
+        turn, begin = threading.Lock(), ReplicaSnapshot.__init__
+
+        def change():
+            do(primary, "SELECT 2", "RPOPLPUSH large large", "WAIT 1 60000")
+
+        def begin_after_a_change(self, *arguments, **options):
+            with turn:  # so no two snapshots have the same value
+                do(primary, "SELECT 2", "RPOPLPUSH large large")
+                wanted = int(primary.info("replication")["master_repl_offset"])
+                wait_until(lambda: int(replica.info("replication")["master_repl_offset"]) >= wanted)
+                begin(self, *arguments, **options)
+
+        on_request(monkeypatch, b"LRANGE", change)
+        monkeypatch.setattr(ReplicaSnapshot, "__init__", begin_after_a_change)
+        output = fails("compare", primary, replica, "--rechecks", 1, status=3 if is_damaged else 0)
+        assert "cannot be compared" not in output and not dumped(primary) | dumped(replica)
 
 
 def test_a_change_of_a_group_is_noticed_although_watch_ignores_it(pair, monkeypatch, tmp_path):

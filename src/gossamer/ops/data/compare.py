@@ -327,14 +327,24 @@ class Comparison:
             else None
         )
 
-    def recheck(self, rounds: int) -> None:
-        """Reread the suspects up to `rounds` times, and keep only those that differ every time."""
+    def recheck(self, rounds: int, after_first: Callable[[], None] = lambda: None) -> None:
+        """Reread the suspects up to `rounds` times, and keep only those that differ every time.
+
+        `after_first` may drop suspects, once the first round has shown which of them are changing.
+        """
         left = self.sift(False)
         for attempt in range(rounds if self.source.router or self.target.router else 0):
             if not left:
                 return
             runtime.sleep(FIRST_PAUSE_S * min(2**attempt - 1, 10))
             left = self.sift(True)
+            if left and not attempt:
+                after_first()
+                left = self.suspects.count()
+
+    def slow_keys(self) -> set[Name]:
+        """The keys that may take seconds to read."""
+        return self.large | self.source.undumped | self.target.undumped
 
     def suspect(self, names: Iterable[Name]) -> None:
         """Add these keys to the suspects, so that they are read again."""
@@ -354,7 +364,7 @@ class Comparison:
         readers = [KeyReader(side.router) if side.router else None for side in self.sides]
         for reader in filter(None, readers):
             reader.sizes.warns = False  # the first pass has shown which keys are large
-        slow = self.large | self.source.undumped | self.target.undumped
+        slow = self.slow_keys()
         title = "rechecking" if reads_again else "checking differences"
         with old, self.progress.showing(title, old.count(), "keys"):
             for records in old.batches():

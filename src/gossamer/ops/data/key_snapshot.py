@@ -42,17 +42,17 @@ class KeySnapshot:
     def __init__(self, router: Router, address: Address) -> None:
         self.connection = router.connect(address, router.access)
         with cleanup_on_error(self.close):
-            info = info_of(self.connection)
+            self.info = info = info_of(self.connection)
             self.snapshot = ReplicaSnapshot(self.connection, info=info)
         self.offset = -1 if ReplicationStatus(info).is_replica else self.snapshot.offset
-        self.version = 0
+        self.aux: dict[bytes, bytes] = {}  # known once keys were read
 
     def entries(self, names: Collection[Name]) -> Iterator[Entry]:
         """Those of the keys that exist. Reading ends at the last of them."""
         left, keys = set(names), {key for _, key in names}
         reader = EntryReader(self.snapshot.read, True, SingleCopy())
-        self.version = reader.version()
         while left and (batch := reader.batch(BATCH_BYTES)):
+            self.aux = self.aux or dict(reader.aux())
             batch = [entry for entry in batch if entry.key in keys and (entry.db_index, entry.key) in left]
             left.difference_update((entry.db_index, entry.key) for entry in batch)
             if not left:

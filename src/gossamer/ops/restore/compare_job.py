@@ -27,6 +27,7 @@ from gossamer.ops.data.evictions import qualified
 from gossamer.ops.data.locations import Kind, locate
 from gossamer.ops.data.server_clock import CLOCK_TOLERANCE_MS, warn_of_clocks
 from gossamer.ops.data.sides import Side, common_shard, live_side
+from gossamer.ops.restore.busy_keys import settle_busy_keys
 from gossamer.ops.restore.options import BackupRestoreOptions
 from gossamer.ops.restore.report import warn_of_empty_selection
 from gossamer.rdb.loss import Loss
@@ -82,7 +83,7 @@ def run_compare(
         )
         warn_of_clocks(comparison.clocks, print_error)
         comparison.scan()
-        comparison.recheck(rounds)
+        comparison.recheck(rounds, lambda: settle_busy_keys(comparison, print_error))
         differences = comparison.differences(on_key=print_key if lists_keys else None)
         evictions = comparison.evictions()
     for eviction in evictions:
