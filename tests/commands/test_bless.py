@@ -168,7 +168,7 @@ def test_the_tools_read_and_compare_the_mark_in_an_older_mode_and_as_their_own_u
             do(source, f"ACL SETUSER default {rule}")
             tally = KeyTally()
             with Router(Address("127.0.0.1", source.port), Access()) as router:
-                [entry] = KeyReader(router, tally).read_batch([(0, b"kept")])
+                entry = KeyReader(router, tally).read_one((0, b"kept"))
             assert (entry.is_protected, dict(tally.notes.counts)) == (is_protected, notes)
 
 
