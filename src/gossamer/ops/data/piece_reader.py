@@ -7,7 +7,6 @@ ones, which every server loads.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from io import BytesIO
 from typing import Any, Final
 
 from gossamer.base.limits import Limits
@@ -15,6 +14,7 @@ from gossamer.datatypes.stream_ids import ID_MAX, format_id, next_id, parse_id
 from gossamer.datatypes.streams import Stream
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.reports import Info
+from gossamer.ops.data.key_snapshot import SingleCopy
 from gossamer.ops.data.server_info import expiring_hashes, may_have_expiring_sets
 from gossamer.ops.data.stream_state import apply_state, read_state, without_contacts
 from gossamer.ops.data.watched_key import Changed, NotInPieces, WatchedKey
@@ -94,11 +94,8 @@ class PieceReader:
     ) -> None:
         self.key, self.size_bytes, self.limit_bytes = key, size_bytes, limit_bytes
         self.accepts_huge, self.on_moment = accepts_huge, on_moment
-        self.buffer = BytesIO()
-        self.output = Output(sink=self.write)
-
-    def write(self, data: bytes) -> None:
-        self.buffer.write(data)
+        self.value = SingleCopy()  # a sink that referred to this object would keep the value in a cycle
+        self.output = Output(sink=self.value.add)
 
     def read(self) -> tuple[int, bytes] | None:
         """The value's type and encoding; None if the key is absent."""
@@ -114,7 +111,7 @@ class PieceReader:
             self.on_moment()
         self.key.confirm()
         self.output.flush()
-        return None if value_type is None else (value_type, self.buffer.getvalue())
+        return None if value_type is None else (value_type, self.value.pop_bytes())
 
     def pace(self, command: str) -> Pace:
         if not (length := self.key.ask(command)) and command != "XLEN":
@@ -241,7 +238,7 @@ class PieceReader:
         self.on_moment()
         if without_contacts(read_state(self.key)) != without_contacts(state):
             raise Changed
-        output = Output(apply_state(stream, state), sink=self.write)
+        output = Output(apply_state(stream, state), sink=self.value.add)
         write_stream(output, stream)
         if output.is_ambiguous:
             raise NotInPieces("releases encode some of its entries differently")
