@@ -18,10 +18,15 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.parallel import in_parallel
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.reports import Info
+from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import KeyTally, Name, Scope, label, library_name
 from gossamer.ops.data.digest import Digest, digest_of
 from gossamer.ops.data.digest_table import DigestTable
+from gossamer.ops.data.evictions import Eviction, evictions_between
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
@@ -111,11 +116,17 @@ class SideReader:
         self.reader = DataReader(side.parts, scope, KeyTally(), progress)
         self.table = DigestTable()
         self.large: set[Name] = set()
+        self.undumped: set[Name] = set()  # a server with little free memory has such keys below LARGE_BYTES
+        self.deferred: set[Name] = set()  # large keys that the table lacks
         self.leads_ms = [0] * len(side.parts)  # how far each part's times are ahead of the reference clock
         self.is_shift_unknown = False  # a restore may have given its keys their TTLs again at any time
         self.is_read = False
         self.is_stopped = False
         self.error: BaseException | None = None
+        self.first_infos = self.infos()
+
+    def infos(self) -> dict[Address, Info]:
+        return self.router.on_primaries(info_of) if self.router else {}
 
     def read(self, prepare: Prepare | None = None, others: Sequence[SideReader] = ()) -> None:
         """Read the whole side. Stops if one of `others` fails.
@@ -131,6 +142,13 @@ class SideReader:
                 if self.is_live:
                     self.large.update(large_names(batch, LARGE_BYTES))
                 del batch  # a large value is freed before the next one is read
+        scope = self.reader.scope
+        for part in self.parts:
+            for (db_index, key), size_bytes in part.large_keys.items():
+                self.undumped.add(name := (scope.target_db(db_index), key))
+                if size_bytes >= LARGE_BYTES:  # although the server may have compressed the value
+                    self.large.add(name)
+            self.deferred.update((scope.target_db(db_index), key) for db_index, key in part.deferred_keys)
         self.is_read = True
 
     def run(self) -> None:
@@ -197,6 +215,11 @@ class Comparison:
         self.expired = 0  # keys that are on one side only because they have expired
         self.settled = 0  # keys that were equal when they were read again
 
+    def evictions(self) -> list[Eviction]:
+        """What the live sides have evicted since the comparison began. Keys that both have evicted look equal."""
+        found = [each for side in self.sides for each in evictions_between(side.first_infos, side.infos())]
+        return list({each.address: each for each in found}.values())  # two databases may be on one server
+
     def moment_ms(self) -> int:
         """The time of the comparison. A key that expires by then may be absent from either side."""
         if self.clocks:
@@ -237,7 +260,7 @@ class Comparison:
     def match(self, exempt: DigestTable) -> None:
         """Find the suspects, after both sides were read."""
         ours, theirs = self.source.table, self.target.table
-        self.source_keys, self.target_keys = ours.count, theirs.count
+        self.source_keys, self.target_keys = (each.table.count + len(each.deferred) for each in self.sides)
         self.large = self.source.large | self.target.large
         if any(PROTECTION in each.reader.extras.omitted for each in self.sides):
             self.compares_protection = False  # `differences` says so
@@ -257,6 +280,7 @@ class Comparison:
                 )
                 self.suspects.add_all((each[:2], each[2:]) for each in found)
                 self.progress.advance(join.count)
+        self.suspect(self.source.deferred | self.target.deferred)
         ours.close()
         theirs.close()
 
@@ -303,23 +327,33 @@ class Comparison:
             else None
         )
 
-    def recheck(self, rounds: int) -> None:
-        """Reread the suspects up to `rounds` times, and keep only those that differ every time."""
+    def recheck(self, rounds: int, after_first: Callable[[], None] = lambda: None) -> None:
+        """Reread the suspects up to `rounds` times, and keep only those that differ every time.
+
+        `after_first` may drop suspects, once the first round has shown which of them are changing.
+        """
         left = self.sift(False)
         for attempt in range(rounds if self.source.router or self.target.router else 0):
             if not left:
                 return
             runtime.sleep(FIRST_PAUSE_S * min(2**attempt - 1, 10))
             left = self.sift(True)
+            if left and not attempt:
+                after_first()
+                left = self.suspects.count()
+
+    def slow_keys(self) -> set[Name]:
+        """The keys that may take seconds to read."""
+        return self.large | self.source.undumped | self.target.undumped
 
     def suspect(self, names: Iterable[Name]) -> None:
         """Add these keys to the suspects, so that they are read again."""
         self.suspects.add_all((name, Suspect(None, None).record()) for name in names)
 
-    def drop_if_equal(self, name: Name, source: Entry | None, target: Entry | None) -> None:
+    def drop_if_equal(self, name: Name, source: Digest | None, target: Digest | None) -> None:
         """For a suspect that the caller has read again."""
         suspect = Suspect.of_record(self.suspects.pop(name))
-        suspect.source, suspect.target = (digest_of(each) if each else None for each in (source, target))
+        suspect.source, suspect.target = source, target
         if self.verdict(suspect, self.moment_ms()):
             self.suspects.add(name, suspect.record())
 
@@ -328,15 +362,18 @@ class Comparison:
         left = 0
         old, self.suspects = self.suspects, KeyTable()
         readers = [KeyReader(side.router) if side.router else None for side in self.sides]
+        for reader in filter(None, readers):
+            reader.sizes.warns = False  # the first pass has shown which keys are large
+        slow = self.slow_keys()
         title = "rechecking" if reads_again else "checking differences"
         with old, self.progress.showing(title, old.count(), "keys"):
             for records in old.batches():
                 batch = {name: Suspect.of_record(record) for name, record in records.items()}
-                large = batch.keys() & self.large
+                large = batch.keys() & slow
                 if reads_again:
                     self.read_again({name: batch[name] for name in batch if name not in large}, *readers)
-                    for name in sorted(large) if with_large else ():  # other clients get a turn in between
-                        self.read_again({name: batch[name]}, *readers)
+                    if large and with_large:
+                        self.read_large_again({name: batch[name] for name in sorted(large)}, *readers)
                 at_ms, differing = self.moment_ms(), []
                 for name, suspect in batch.items():
                     if (name in large and not with_large) or self.verdict(suspect, at_ms):
@@ -364,6 +401,27 @@ class Comparison:
                 before, suspect.target = suspect.target, digest_again(suspect.target, entry, target)
                 if not source:
                     suspect.is_changing = has_changed(before, suspect.target)
+
+    def read_large_again(
+        self, batch: dict[Name, Suspect], source: KeyReader | None, target: KeyReader | None
+    ) -> None:
+        """Reading takes seconds, so both sides are read at once: a key that changes meanwhile could not be equal."""
+
+        def read(reader: KeyReader) -> None:
+            names = {self.scope.in_source(n) if reader is source else n: each for n, each in batch.items()}
+            for name, entry in reader.read_large(reader.sizes.of_large(list(names))):
+                suspect = names[name]
+                before = suspect.source if reader is source else suspect.target
+                after = digest_again(before, entry, reader)
+                del entry
+                if reader is source:
+                    suspect.source = after
+                else:
+                    suspect.target = after
+                if reader is (source or target):
+                    suspect.is_changing = has_changed(before, after)
+
+        in_parallel(read, [reader for reader in (source, target) if reader])
 
     def differing_keys(self) -> Iterator[tuple[Name, Loss]]:
         self.maybe_expired = 0

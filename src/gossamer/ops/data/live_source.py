@@ -10,6 +10,7 @@ from typing import Final, TypeVar
 from gossamer.base.copies import has_collapsed, objection
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.advice import recommended
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.commands import save_command
 from gossamer.ops.common.discovery import DiscoveredNode, Shard, System
@@ -21,7 +22,7 @@ from gossamer.ops.common.refusals import lacks_quorum
 from gossamer.ops.common.replication import ReplicationStatus, would_lose
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import DataError, Part, PrintLine, Scope
+from gossamer.ops.data.dataset import DataError, Name, Part, PrintLine, Scope
 from gossamer.ops.data.replica_snapshot import (
     ClosedOnRequest,
     ReadTooSlowly,
@@ -116,6 +117,10 @@ class LiveSource:
         self.wants_current = wants_current
         self.scope = scope  # a hint: other keys need not be read
         self.may_use_mget = False  # see ScanSnapshot
+        self.reports_evictions = True  # during a scan; otherwise the caller does
+        self.large_keys: dict[Name, int] = {}  # those that the scans have found
+        self.deferred_bytes = 0  # see LargeValues
+        self.deferred_keys: set[Name] = set()
         self.layout = Layout(target)
         self.named = named_replica(target, self.layout.system)
         self.pinned: DiscoveredNode | None = None  # the named replica, if no other node may replace it
@@ -285,6 +290,7 @@ class LiveSource:
             if self.scans:
                 connection.close()
                 snapshot = ScanSnapshot(node, self.access, Connection, self.scope, self.may_use_mget)
+                snapshot.reader.large.deferred_bytes = self.deferred_bytes
             else:
                 snapshot = self.request_snapshot(connection, on_failure)
             on_failure.callback(snapshot.close)
@@ -293,7 +299,20 @@ class LiveSource:
             return result
 
     def open_shard(self, shard: Shard) -> Readable:
-        return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self.layout, shard))
+        return self.read_shard(shard, lambda _, snapshot: SlotCheckedSnapshot(snapshot, self, shard))
+
+    def on_end(self, snapshot: Readable) -> None:
+        """Call this once when a snapshot has been read."""
+        if isinstance(snapshot, ScanSnapshot):
+            self.large_keys.update(snapshot.large)
+            self.deferred_keys.update(snapshot.reader.large.deferred)
+            if count := snapshot.reader.large.snapshot_keys:
+                self.print_line(
+                    f"note: {snapshot.node.address} gave a snapshot for {number_of(count, 'large key')} "
+                    "that could not be read in pieces"
+                )
+            for eviction in snapshot.evictions if self.reports_evictions else ():
+                self.print_line(f"warning: {eviction} while it was read; they may be missing")
 
     @cached_property
     def has_shared_definitions(self) -> bool:
@@ -306,6 +325,7 @@ class LiveSource:
     def part(self, shard: Shard) -> Part:
         nodes = [pinned] if (pinned := self.pin(shard)) else candidates(shard)
         part = Part(str(nodes[0].address), -1, 0, partial(self.open_shard, shard), is_live=True)
+        part.large_keys, part.deferred_keys = self.large_keys, self.deferred_keys
         if self.layout.system.kind == "cluster":
             part.slots = shard.primary.slots
             part.shares_definitions = self.has_shared_definitions
@@ -327,10 +347,11 @@ class LiveSource:
 class SlotCheckedSnapshot:
     """A snapshot that has begun to arrive. Reading past the end of the last shard checks that no slot moved."""
 
-    def __init__(self, snapshot: Readable, layout: Layout, shard: Shard) -> None:
+    def __init__(self, snapshot: Readable, source: LiveSource, shard: Shard) -> None:
         self.snapshot = snapshot
-        self.layout = layout
-        self.is_last = shard is layout.shards[-1]
+        self.source, self.layout = source, source.layout
+        self.is_last = shard is self.layout.shards[-1]
+        self.has_ended = False
         self.head = snapshot.read(HEAD_BYTES)
 
     def read(self, size: int) -> bytes:
@@ -340,8 +361,12 @@ class SlotCheckedSnapshot:
         except DataError:
             self.layout.check_unchanged()  # if the layout changed, report that instead
             raise
-        if not data and self.is_last:
-            self.layout.check_unchanged()
+        if not data:
+            if not self.has_ended:
+                self.source.on_end(self.snapshot)
+            self.has_ended = True
+            if self.is_last:
+                self.layout.check_unchanged()
         return data
 
     def close(self) -> None:
