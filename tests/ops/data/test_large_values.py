@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import threading
 
 import pytest
@@ -154,6 +155,21 @@ def test_a_queue_that_keeps_changing_is_not_torn(pair, may_replicate, monkeypatc
     assert ("is read whole" in output and "it keeps changing" in output) != may_replicate
     succeeds("restore", tmp_path, pair[1], "--replace", "--save-removed", "none")
     assert data(pair[1]) == data(server)
+
+
+def test_a_queue_that_only_dump_can_read_costs_no_keys(pair, monkeypatch, tmp_path):
+    server = pair[0]
+    do(server, "ACL SETUSER default -psync", *[["RPUSH", "large", *ELEMENTS]] * 7)
+    do(server, *(["SET", f"session {index}", each, "EX", 3600] for index, each in enumerate(ELEMENTS)))
+    leave_little_memory(server)
+    on_request(monkeypatch, b"LRANGE", lambda: do(server, "RPOPLPUSH large large"))
+    output = fails("backup", "--scan", server, tmp_path)
+    assert not dumped(server) and server.info("stats")["evicted_keys"] == "0"
+    needed_mib = float(re.search(r"raise maxmemory until ([\d.]+) MiB are free", output)[1])
+    limit = int(server.info("memory")["used_memory"]) + int((needed_mib + 0.5) * 2**20)
+    do(server, f"CONFIG SET maxmemory {limit}")
+    assert "is read whole" in succeeds("backup", "--scan", server, tmp_path)
+    assert server.info("stats")["evicted_keys"] == "0"
 
 
 def test_queues_that_keep_changing_alike_are_equal(pair, monkeypatch):

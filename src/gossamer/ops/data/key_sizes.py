@@ -19,6 +19,7 @@ from gossamer.ops.common.client import Reply, Word
 from gossamer.ops.common.console import warn_once
 from gossamer.ops.common.memory_sizes import expanded, free_bytes, saved_bytes, uncompressed_memory
 from gossamer.ops.common.refusals import is_denial
+from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import Name
@@ -107,6 +108,13 @@ class NodeSizes:
                 return KEY_DENIED in verdict
         reply = reply_to(self.router, name, *words)
         return not (isinstance(reply, ErrorReply) and is_denial(reply.message)) or KEY_DENIED in reply.message
+
+    def would_evict(self, size_bytes: int) -> bool:
+        """Whether a reply of this size would cost keys. A cache that may evict any key can spare a few megabytes."""
+        free, policy = free_bytes(self.info), self.info.get("maxmemory_policy") or ""
+        if free is None or size_bytes <= free or ReplicationStatus(self.info).is_replica:
+            return False
+        return policy.startswith("volatile-") or (policy.startswith("allkeys-") and size_bytes >= LARGE_BYTES)
 
     def is_blind(self, name: Name) -> bool:
         """Whether a large key would go unnoticed."""

@@ -5,6 +5,7 @@
 3. In pieces again, even if single elements are very large.
 
 The caller dumps whatever is left, after a warning, because no other method gives a state that the key really had.
+The job fails instead if that DUMP would make the server evict keys.
 """
 
 from __future__ import annotations
@@ -16,8 +17,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.datatypes.stream_ids import NotAnId
+from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import warn_once
+from gossamer.ops.common.errors import DataError
 from gossamer.ops.common.memory_sizes import uncompressed_memory
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import TIME_MAX_MS, Name, key_text
@@ -71,7 +74,7 @@ class LargeValues:
                 else:
                     obstacles[name] = str(obstacle)
         for address, names in self.by_owner(list(obstacles)).items():
-            for reading in self.from_snapshot(address, names):
+            for reading in self.from_snapshot(address, names, max(sizes[name] for name in names)):
                 del obstacles[reading.name]
                 self.snapshot_keys += 1
                 yield reading
@@ -81,11 +84,17 @@ class LargeValues:
                 yield self.in_pieces(name, sizes[name], accepts_huge=True)
             except NotInPieces as obstacle:
                 address = self.router.owner_of(name[1])
-                warn_once(
-                    f"{address}: key {key_text(name[1])} is large, and is read whole, which blocks the "
-                    f"server's clients and can evict keys. It cannot be read in pieces, because {obstacle}, or from "
-                    f"a snapshot ({self.refusals.get(address, 'that did not have the key')})"
+                subject = f"{address}: key {key_text(name[1])} is large"
+                reasons = (
+                    f"It cannot be read in pieces, because {obstacle}, or from a snapshot "
+                    f"({self.refusals.get(address, 'that did not have the key')})"
                 )
+                if self.sizes.node_of(name).would_evict(sizes[name]):
+                    raise DataError(
+                        f"{subject}, and reading it whole would make the server evict keys. {reasons}. Allow "
+                        f"replication, or raise maxmemory until {size_text(sizes[name])} are free"
+                    ) from None
+                warn_once(f"{subject}, and is read whole, which blocks the server's clients. {reasons}")
 
     def by_owner(self, names: list[Name]) -> dict[Address, list[Name]]:
         groups = defaultdict(list)
@@ -93,10 +102,11 @@ class LargeValues:
             groups[self.router.owner_of(name[1])].append(name)
         return groups
 
-    def from_snapshot(self, address: Address, names: list[Name]) -> Iterator[Reading]:
+    def from_snapshot(self, address: Address, names: list[Name], largest_bytes: int) -> Iterator[Reading]:
         """Only the keys that it has: another one may have moved to another node."""
-        memory_bytes = uncompressed_memory(self.sizes.node_of(names[0]).info) or 0
-        if self.holds_streams and memory_bytes > BRIEF_SNAPSHOT_BYTES:
+        measured = self.sizes.node_of(names[0])
+        is_long = (uncompressed_memory(measured.info) or 0) > BRIEF_SNAPSHOT_BYTES
+        if self.holds_streams and is_long and not measured.would_evict(largest_bytes):
             self.refusals.setdefault(address, "the copy would have to wait too long for it")
         if address in self.refusals:
             return
