@@ -84,6 +84,16 @@ def test_the_advice_keeps_a_replication_user(kind):
 
 
 @every_make
+def test_failover_names_a_replication_user_without_psync_beforehand(kind):
+    login = [*PASSWORD, "--masteruser", "link", "--masterauth", "link", "--user", "link", "on", ">link"]
+    with replicated(kind, [*login, "+psync", "+replconf", "+ping"], login) as (primary, replica):
+        output = fails("failover", primary, "--dry-run")
+        assert "denies PSYNC to the user link" in output
+        succeeds(*shell_words(re.search(r"`(gossamer cli .*?)`", output)[1], VARIABLES))
+        assert_fails_over(primary, replica)
+
+
+@every_make
 def test_doctor_reports_a_primary_without_masterauth(kind):
     with replicated(kind, PASSWORD, PASSWORD + MASTERAUTH) as (primary, replica):
         output = tool("doctor", primary)[1]
@@ -194,6 +204,22 @@ def test_a_cluster_failover_warns_that_the_old_primary_could_not_follow():
         follow_advice(output)
         assert "masterauth" not in succeeds("failover", primary, "--to", replica, "--yes")
         wait_until(lambda: ask(primary, "ROLE")[3:4] == [b"connected"])
+
+
+@every_make
+def test_a_cluster_failover_names_the_masterauth_of_a_replica_without_a_link(kind):
+    with ClusterOfProcesses([kind], 1, 1) as cluster:
+        primary, replica = cluster.nodes
+        for node in cluster.nodes:
+            do(node, f"CONFIG SET requirepass {WORD}")
+        ask(primary, "CLIENT", "KILL", "TYPE", "replica")
+        wait_until(lambda: ask(replica, "ROLE")[3] != b"connected")
+        output = fails("failover", primary, "--to", replica, "--dry-run")
+        assert f"{at(primary)}, which does not accept its masterauth" in output
+        follow_advice(output)
+        wait_until(lambda: ask(replica, "ROLE")[3] == b"connected")
+        succeeds("failover", primary, "--to", replica, "--yes")
+        assert ask(replica, "ROLE")[0] == b"master"
 
 
 def test_another_server_without_a_password_at_the_sentinels_address_is_not_changed(monkeypatch):
