@@ -46,9 +46,11 @@ def plans_at_once(*arguments):
 
 
 def commands_of(plans):
-    """Without those for a primary whose files are newer than its replica."""
+    """Without those for a primary that has outlived the link to its replica."""
     steps = [step for plan in plans for step in plan["steps"] if step["command"]]
-    return [step["command"] for step in steps if (step["condition"] or {}).get("name") != "newer-files"]
+    return [
+        step["command"] for step in steps if (step["condition"] or {}).get("name") != "unreplicated-writes"
+    ]
 
 
 def wait_until_linked(*servers):
@@ -105,9 +107,29 @@ def test_a_replica_that_lost_its_link_earlier_does_not_replace_better_files(stac
     do(primary, "SAVE")
     kill(primary, replica)
     operator = ProcessOperator([primary, replica])
-    operator.true_conditions.add("newer-files")
+    operator.true_conditions.add("unreplicated-writes")
     operator.follow(plans_at_once(at(replica)))
     check_keys(primary, replica)
+
+
+@pytest.mark.processes
+@mainly_on(VALKEY)
+@pytest.mark.parametrize("conditions", [(), ("unreplicated-writes",)])
+def test_a_recent_snapshot_of_the_primary_never_replaces_the_later_writes_of_its_replica(
+    stack, product, conditions
+):
+    primary, replica = replicated(stack, product)
+    fill(primary, replica)
+    do(primary, "SET key 2", "WAIT 1 60000")
+    kill(primary, replica)
+    operator = ProcessOperator([primary, replica])
+    operator.true_conditions.update(conditions)
+    plans = plans_at_once(at(replica))
+    starts = [step["action"] for step in plans[0]["steps"] if (step["action"] or {}).get("name") == "start"]
+    assert [each["replica_of"] for each in starts] == [at(replica)]
+    operator.follow(plans)
+    check_keys(primary, replica)
+    assert primary.value("GET", "key") == b"2"
 
 
 def watched(stack, product, sentinels, *options):
@@ -364,14 +386,14 @@ def test_a_replica_that_was_never_linked_may_be_stale_or_misdirected():
 
 
 @pytest.mark.parametrize(("unlinked_s", "asks"), [(60, False), (600, True)])
-def test_the_files_of_a_primary_are_compared_only_if_it_may_have_outlived_the_link(unlinked_s, asks):
+def test_the_files_of_a_primary_are_restored_only_if_it_may_have_outlived_the_link(unlinked_s, asks):
     primary = {"name": NAME, "ip": "a", "port": "1", "runid": "x", "flags": "s_down", "s-down-time": "60000"}
     view = json.dumps(
         [primary | {"last-ok-ping-reply": "60000"}, [{"ip": "b", "port": "1", "flags": "slave"}], []]
     )
     nodes = down(), orphan(master_link_down_since_seconds=unlinked_s)
     steps = str(steps_of(*nodes, node("s:1", SENTINEL, 0, probe_sentinel_view=view), kind="sentinel"))
-    assert "gossamer failover" in steps and ("was modified after" in steps) == asks
+    assert "gossamer failover" in steps and ("gossamer restore COPY" in steps) == asks
 
 
 def test_the_foreign_keys_of_a_new_replica_are_restored_only_if_the_operator_misses_keys():

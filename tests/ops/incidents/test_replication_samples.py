@@ -1,7 +1,6 @@
 """Incidents of a primary and its replicas, and their look-alikes, on samples that are made by hand."""
 
 import json
-import time
 
 import pytest
 
@@ -135,24 +134,19 @@ def orphan_plan(readings, second, **fields):
     return [each.step for each in plan.steps]
 
 
-def test_the_choice_of_a_copy_names_the_time_of_the_link_loss_and_keeps_it():
+def test_the_plan_for_a_dead_primary_does_not_change_with_the_age_of_the_link():
     readings = Readings()
     first, *later = (
         orphan_plan(readings, second, master_link_down_since_seconds=int(second + 26.5))
         for second in (0, 0.6, 1.4, 2.7, 30.2, 61.9)
     )
     assert all(steps == first for steps in later)
-    clock = time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(START - 26))
-    conditions = {step.condition.name: step.condition.text for step in reversed(first) if step.condition}
-    assert f"modification time after {clock} (when b:1 lost its link)" in conditions["no-newer-files"]
-    assert f"a:1 was modified after {clock}" in conditions["newer-files"]
-    assert orphan_plan(readings, 90, master_link_down_since_seconds=3) != first  # it has had a link since
 
 
 def test_each_conditional_step_states_its_condition():
     steps = orphan_plan(Readings(), 0, master_link_down_since_seconds=-1)
     conditions = [step.condition for step in steps if step.condition]
-    assert len(set(conditions)) == len({each.name for each in conditions}) < len(conditions)
+    assert len(set(conditions)) == len({each.name for each in conditions}) > 1
 
 
 @pytest.mark.parametrize(

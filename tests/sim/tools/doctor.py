@@ -157,7 +157,7 @@ class DoctorsOperator(Operator):
     def holds_no_switch(self, *_):
         return not self.scenario.is_switching
 
-    def holds_newer_files(self, *_):
+    def holds_unreplicated_writes(self, *_):
         return False  # no scenario has a save between the loss of a link and that of the primary
 
     def holds_still_down(self, server):

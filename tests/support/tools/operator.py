@@ -9,7 +9,7 @@ import shlex
 
 SHELL_VARIABLE = re.compile(r"\$\{(\w+):\?\}")
 # The conditions under which the doctor has mistaken which servers belong together, or how to reach them.
-UNUSUAL = {"foreign-primary", "lacks-tls", "new-primary", "primary-moved", "replaced", "separate"}
+UNUSUAL = {"foreign-primary", "lacks-tls", "primary-moved", "replaced", "separate"}
 
 
 def shell_words(command, values=None):
@@ -47,9 +47,6 @@ class Operator:
             return condition["name"] in self.true_conditions
         decide = getattr(self, "holds_" + condition["name"].replace("-", "_"), None)
         return decide is None or decide(*condition["servers"])
-
-    def holds_no_newer_files(self, *servers):
-        return not self.holds_newer_files(*servers)
 
     def type(self, command):
         """Run a printed command. Returns whether the plan continues."""

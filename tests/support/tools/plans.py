@@ -15,7 +15,14 @@ from support.tools.restarts import put_on_command_line, started_at
 
 DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
 # The tasks that change nothing. No test's Sentinel has an option that it does not report.
-ONLY_LOOKING = ("check-address", "correct-name", "read-log", "copy-sentinel-files", "set-sentinel-options")
+ONLY_LOOKING = (
+    "check-address",
+    "correct-name",
+    "read-log",
+    "read-manual",
+    "copy-sentinel-files",
+    "set-sentinel-options",
+)
 
 
 class Ways:
@@ -96,8 +103,8 @@ class ProcessOperator(Operator):
 
     # -- conditions -----------------------------------------------------------------------------------------
 
-    def holds_newer_files(self, *_):
-        return "newer-files" in self.true_conditions
+    def holds_unreplicated_writes(self, *_):
+        return "unreplicated-writes" in self.true_conditions
 
     def holds_promoted(self, server):
         return reports(self.server_at(server), b"role:master")
@@ -155,7 +162,8 @@ class ProcessOperator(Operator):
 
     def copy_directory(self, server):
         source = self.server_at(server)
-        shutil.copytree(source.directory, tempfile.mkdtemp(dir=self.directory), dirs_exist_ok=True)
+        self.values["COPY"] = tempfile.mkdtemp(dir=self.directory)
+        shutil.copytree(source.directory, self.values["COPY"], dirs_exist_ok=True)
 
     def copy_snapshot(self, server, file):
         snapshot = self.server_at(server).directory / "dump.rdb"

@@ -14,7 +14,6 @@ from gossamer.ops.diagnosis.causes import causes_first
 from gossamer.ops.diagnosis.changed_settings import with_changed_settings
 from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding, Place
-from gossamer.ops.diagnosis.outages import LinkLosses
 from gossamer.ops.diagnosis.permanence import with_permanence
 from gossamer.ops.diagnosis.recovery.planner import with_recovery
 from gossamer.ops.diagnosis.recovery.unconfirmed_primary import possibly_hijacked, without_foreign_commands
@@ -33,16 +32,14 @@ class Evaluator:
     def __init__(self, evidence: Evidence | None = None) -> None:
         self.window = Window(evidence)
         self.since: dict[tuple[str, Place], float] = {}  # by kind and place
-        self.link_losses = LinkLosses()
 
     def evaluate(self, sample: Sample) -> list[Finding]:
         """What is wrong now, the most severe first, but causes before their consequences."""
         self.window.add(sample)
-        self.link_losses.add(sample)
         findings = without_disproved(self.run(rule for rule in RULES if not rule.is_risk))
         findings = [self.dated(finding) for finding in findings]
         findings = [with_changed_settings(finding, self.window) for finding in findings]
-        findings = with_recovery(findings, sample, self.window.evidence.passwordless, self.link_losses.times)
+        findings = with_recovery(findings, sample, self.window.evidence.passwordless)
         findings = with_permanence(findings, self.window)
         self.since = {(finding.kind, finding.place): finding.since for finding in findings}
         self.window.findings = causes_first(findings)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
 
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.best_copy import replicas_of
@@ -11,8 +10,6 @@ from gossamer.ops.diagnosis.finding import Kind
 from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, NodeSample, Sample
 from gossamer.ops.sampling.sentinel_views import sentinel_view
-
-JITTER_S: Final = 5  # between two estimates of one moment
 
 
 @dataclass(frozen=True)
@@ -58,24 +55,3 @@ def missed_since(node: NodeSample, sample: Sample) -> float:
                 if other.address == node.address and other.is_down:
                     return each.at - other.silent_s
     return 0.0
-
-
-class LinkLosses:
-    """When each replica lost its link, as a time that stays the same from sample to sample.
-
-    A replica reports an age in whole seconds, so each sample gives a slightly different time. The first one is kept.
-    """
-
-    def __init__(self) -> None:
-        self.times: dict[str, float] = {}  # by the replica's address
-
-    def add(self, sample: Sample) -> None:
-        earlier, self.times = self.times, {}
-        for node in sample.nodes:
-            # A link to a frozen primary counts as up until its timeout.
-            name = "master_last_io_seconds_ago" if node.status.is_linked else "master_link_down_since_seconds"
-            age_s = node.number(name)
-            if age_s is not None and age_s >= 0:
-                lost_at = node.at - age_s
-                known = earlier.get(node.address, lost_at)
-                self.times[node.address] = known if abs(known - lost_at) <= JITTER_S else lost_at

@@ -2,34 +2,29 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.common.commands import tool_command
+from gossamer.ops.common.commands import restore_command, tool_command
 from gossamer.ops.common.errors import NO_LISTENER
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AwaitFailover, Condition, RunDoctor, Stop
 from gossamer.ops.diagnosis.best_copy import (
     is_member,
-    lacks_most_keys,
     may_have_keys,
     replicas_of,
     successor_among,
     was_never_linked,
-    was_replica,
 )
 from gossamer.ops.diagnosis.outages import missed_since, unlinked_since
 from gossamer.ops.diagnosis.recovery.promotion import failover_command, promotion_steps
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.recovery.role_steps import (
-    LEAVE_PLAN,
-    conditional_steps,
+    VALUES_IN_CONFLICT,
     copy_files_step,
     failed_start_steps,
     no_answer_condition,
     possibly_running,
-    relink_steps,
     save_steps,
     sentinel_failover_command,
     start_step,
@@ -37,7 +32,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
 )
 from gossamer.ops.diagnosis.recovery.situation import UNLINKED, Recovery, Situation
 from gossamer.ops.diagnosis.steps import PROMOTE, REJOIN, SAVE, Step
-from gossamer.ops.sampling.samples import DEAD, PRIMARY, UNKNOWN, NodeSample
+from gossamer.ops.sampling.samples import DEAD, UNKNOWN, NodeSample
 
 HEARD_WITHIN_S: Final = 15  # by default, a primary pings its replicas every 10 s
 NO_AUTOMATIC_FAILOVER: Final = (kinds.NO_QUORUM, kinds.SENTINEL_COMMANDS, kinds.SENTINEL_LOGIN)
@@ -107,12 +102,12 @@ def replacement_steps(
 ) -> list[Step]:
     """Replace the primary with its best replica. Nobody can tell what the primary's files have, so they are kept."""
     address, best = primary.address, successor_among(replicas).best
-    rivals = [
-        each
-        for each in situation.servers_of_other_targets()
-        if each.role == PRIMARY and each.status.promoted_from
-    ]
-    steps = other_primary_steps(situation, best, rivals) if situation.topology == "replication" else []
+    steps = []
+    if situation.topology == "replication" and was_never_linked(best):  # it may name a wrong address
+        moved = Condition("primary-moved", "If the primary runs at another address")
+        steps.append(
+            Step("Run the doctor again with that address too", RunDoctor(), phase=PROMOTE, condition=moved)
+        )
     if possibly_running([primary]):  # with or without its data
         steps += [*save_steps(best), stop_step(primary)]
     else:
@@ -124,92 +119,39 @@ def replacement_steps(
             Step(f"Wait until {address} is replaced by a failover", AwaitFailover(address), phase=PROMOTE),
             Step("Run the doctor again, also if no failover follows", RunDoctor(), phase=REJOIN),
         ]
-    steps += choice_of_copy_steps(situation, primary, replicas)
+    steps += promotion_steps(situation, primary, replicas)
     promoted = Condition("promoted", f"Once {best.address} is the primary", (best.address,))
     upstream = None if situation.topology == "cluster" else best
-    steps += [copy_files_step(primary), start_step(primary, upstream, condition=promoted)]
+    steps += [
+        copy_files_step(primary),
+        *unreplicated_writes_steps(situation, primary, best),
+        start_step(primary, upstream, condition=promoted),
+    ]
     if situation.topology == "sentinel" and not sentinel_failover_command(best, situation.views):
         steps.append(
             Step("Run the doctor again, to tell the Sentinels of the new primary", RunDoctor(), phase=REJOIN)
         )
-    elif any(each.status.history_ids & best.status.history_ids for each in rivals):
-        steps.append(
-            Step(
-                "Run the doctor again, because another primary has the same origin", RunDoctor(), phase=REJOIN
-            )
-        )
     return steps
 
 
-def other_primary_steps(
-    situation: Situation, replica: NodeSample, rivals: Sequence[NodeSample]
-) -> list[Step]:
-    """Relink a replica instead of promoting it, if it only names the wrong address."""
-    steps = []
-    for rival in filter(was_replica, rivals):
-        condition = Condition("new-primary", f"If {rival.address} is the new primary", (rival.address,))
-        steps += conditional_steps(
-            condition, [*save_steps(replica), *relink_steps(replica, rival), LEAVE_PLAN], PROMOTE
-        )
-    if not was_never_linked(replica):
-        return steps
-    named = [each for each in situation.servers_of_other_targets() if each.role == PRIMARY]
-    for primary in (each for each in named if each not in rivals or not was_replica(each)):
-        if not lacks_most_keys(primary, replica):
-            moved = Condition(
-                "primary-moved", f"If the primary has moved to {primary.address}", (primary.address,)
-            )
-            relink = [*save_steps(replica), *relink_steps(replica, primary), LEAVE_PLAN]
-            steps += conditional_steps(moved, relink, PROMOTE)
-    if not named:
-        moved = Condition("primary-moved", "If the primary runs at another address")
-        steps.append(
-            Step("Run the doctor again with that address too", RunDoctor(), phase=PROMOTE, condition=moved)
-        )
-    return steps
-
-
-def choice_of_copy_steps(
-    situation: Situation, primary: NodeSample, replicas: Sequence[NodeSample]
-) -> list[Step]:
-    """Promote the best replica, unless the primary has outlived their link, and so has the later writes.
+def unreplicated_writes_steps(situation: Situation, primary: NodeSample, successor: NodeSample) -> list[Step]:
+    """Bring back what only the primary's files have, if it may have outlived the link to its successor.
 
     A replica cannot tell whether its primary has failed, or only its link. A Sentinel or a cluster node may know.
+    The age of the files does not tell: a snapshot from the last second can lack writes that the replica has.
     """
-    best = successor_among(replicas).best
-    if 0 < missed_since(primary, situation.sample) <= unlinked_since(best) + HEARD_WITHIN_S:
-        return promotion_steps(situation, primary, replicas)
-    older, newer = file_age_conditions(situation, primary, best)
-    restart = start_step(primary, loses="the writes that only the saved file has")
-    saving = () if possibly_running([primary]) else save_steps(best)  # otherwise an earlier step has saved it
+    if 0 < missed_since(primary, situation.sample) <= unlinked_since(successor) + HEARD_WITHIN_S:
+        return []
+    text = f"If {primary.address} took writes after {successor.address} had lost its link"
     return [
-        *promotion_steps(situation, primary, replicas, older),
-        *conditional_steps(newer, [*saving, restart], PROMOTE),
+        Step(
+            f"Add the keys of the copied directory that {successor.address} lacks, even deleted ones",
+            restore_command("COPY", successor.address, "--keys", "*", "--ttl", "keep"),
+            loses=VALUES_IN_CONFLICT,
+            phase=REJOIN,
+            condition=Condition("unreplicated-writes", text, (primary.address, successor.address)),
+        )
     ]
-
-
-def file_age_conditions(
-    situation: Situation, primary: NodeSample, replica: NodeSample
-) -> tuple[Condition, Condition]:
-    """That the primary's files have no later writes than the replica, and that they have."""
-    address = primary.address
-    if was_never_linked(replica):
-        older = f"Unless the data files of {address} have a later modification time than those of {replica.address}"
-        newer = f"If the data files of {address} were the newer ones"  # the plan then rewrites the replica's
-    else:
-        event = f"{replica.address} lost its link"
-        clock = clock_time(situation.unlinked_at.get(replica.address))
-        moment = f"{clock} (when {event})" if clock else event
-        older = f"Unless a data file of {address} has a modification time after {moment}"
-        newer = f"If a data file of {address} was modified after {clock or event}"
-    return Condition("no-newer-files", older, (address,)), Condition("newer-files", newer, (address,))
-
-
-def clock_time(at: float | None) -> str:
-    """A time with its date and zone, because the files may be on another host; empty if it is unknown."""
-    if at is None or at <= 0:
-        return ""
-    return time.strftime("%Y-%m-%d %H:%M:%S %Z", time.localtime(at))
 
 
 # -- no server that answers has keys ------------------------------------------------------------------------

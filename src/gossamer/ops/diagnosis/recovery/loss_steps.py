@@ -14,6 +14,7 @@ from gossamer.ops.common.commands import (
 from gossamer.ops.common.reports import Info
 from gossamer.ops.diagnosis.actions import USERS, Change, Condition, CopyDirectory, CopySnapshot, Task
 from gossamer.ops.diagnosis.key_counts import count, successes
+from gossamer.ops.diagnosis.recovery.role_steps import VALUES_IN_CONFLICT
 from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -90,7 +91,7 @@ def ignored_snapshot_steps(node: NodeSample, written_at: float) -> list[Step]:
         Step(
             f"Add the keys that {address} lacks",
             restore_command(file, address, "--keys", "*", "--ttl", "keep"),
-            loses="the saved values of keys in conflict (the file keeps them, and their error does not stop this plan)",
+            loses=VALUES_IN_CONFLICT,
             phase=REJOIN,
             condition=Condition("keys-needed", "Unless the snapshot's keys are obsolete", (address,)),
         ),

@@ -9,7 +9,7 @@ The planner reads the samples, and of a finding its kind, place, severity, facts
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from gossamer.ops.diagnosis import kinds
@@ -41,10 +41,7 @@ from gossamer.ops.sampling.samples import DEAD, PRIMARY, NodeSample, Sample
 
 
 def with_recovery(
-    findings: Sequence[Finding],
-    sample: Sample,
-    passwordless: Collection[str],
-    unlinked_at: Mapping[str, float],
+    findings: Sequence[Finding], sample: Sample, passwordless: Collection[str]
 ) -> list[Finding]:
     """Add the steps for copies and roles. `passwordless` has the servers that are known to need no password."""
     by_system: dict[str, list[Finding]] = {}
@@ -52,7 +49,8 @@ def with_recovery(
         by_system.setdefault(finding.place.system, []).append(finding)
     completed: list[Finding] = []
     for system, own in by_system.items():
-        recoveries = list(recoveries_of(Situation(system, sample, own, unlinked_at)))
+        own = with_move_steps(own)
+        recoveries = list(recoveries_of(Situation(system, sample, own)))
         precautions = tuple(
             dict.fromkeys(step for each in recoveries for step in each.steps if step.phase == SAVE)
         )
@@ -66,6 +64,18 @@ def with_recovery(
             without_foreign_commands(each, suspects) if each.severity == NOTICE else each for each in own
         )
     return completed
+
+
+def with_move_steps(findings: list[Finding]) -> list[Finding]:
+    """Give the consequences of a primary's move the steps of that move, because their own take it for dead."""
+    for move in [each for each in findings if each.kind == kinds.MOVED_PRIMARY]:
+        findings = [
+            replace(each, steps=move.steps)
+            if each.kind in move.leads_to and each.place == move.place
+            else each
+            for each in findings
+        ]
+    return findings
 
 
 def with_steps(
@@ -91,11 +101,14 @@ def with_steps(
 
 def recoveries_of(situation: Situation) -> Iterator[Recovery]:
     """All recoveries of a system. The promotions come first, because the others depend on `Situation.successors`."""
+    moved = [node for node in situation.nodes.values() if situation.finding(kinds.MOVED_PRIMARY, node)]
+    if any(situation.sample.primary_of(node) is None for node in moved):
+        return  # a promotion or a start could make a second primary
     returning = []
     for node in situation.nodes.values():
         if not (down := situation.finding(kinds.DOWN, node)):
             yield from running_primary_recoveries(situation, node)
-        elif down.fact(Blocked):
+        elif down.fact(Blocked) or node in moved:
             continue
         elif (
             not situation.topology and node.state == DEAD and (others := situation.servers_of_other_targets())

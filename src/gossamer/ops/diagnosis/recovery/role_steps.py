@@ -29,6 +29,9 @@ from gossamer.ops.sampling.sentinel_views import SentinelView, sentinel_view
 
 STALE_DATA: Final = "replica-serve-stale-data"
 NO_LATER_COPY: Final = Condition("no-later-copy", "Unless you have restored a later copy")
+VALUES_IN_CONFLICT: Final = (
+    "the saved values of keys in conflict (the file keeps them, and their error does not stop this plan)"
+)
 LEAVE_PLAN: Final = Step("Leave this plan, and run the doctor again", RunDoctor())
 
 
@@ -87,7 +90,7 @@ def restore_step(
     return Step(
         f"Add the saved keys that {primary.address} lacks, even deleted ones",
         command.with_arguments("--keys", "*"),
-        loses="the saved values of keys in conflict (the file keeps them, and their error does not stop this plan)",
+        loses=VALUES_IN_CONFLICT,
         phase=phase,
         condition=condition or NO_LATER_COPY,
     )

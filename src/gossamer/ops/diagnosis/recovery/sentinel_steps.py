@@ -8,8 +8,6 @@ from typing import Final
 from gossamer.ops.common.commands import Secret, cli_command
 from gossamer.ops.common.reports import NO_INFO
 from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
-from gossamer.ops.diagnosis.best_copy import lacks_most_keys
-from gossamer.ops.diagnosis.recovery.role_steps import LEAVE_PLAN, conditional_steps
 from gossamer.ops.diagnosis.steps import VERIFY, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, host_and_port, listed, request_steps
 from gossamer.ops.sampling.samples import NodeSample
@@ -63,19 +61,8 @@ def readdress_steps(system: SystemWindow, views: Sequence[SentinelView], primary
     ]
 
 
-def moved_primary_steps(system: SystemWindow, former: str) -> list[Step]:
-    """The steps for a dead primary that may run at another address, which only the operator can name."""
-    named = system.named_primaries()
-    if len(named) != 1:
-        moved = Condition("primary-moved", f"If {former} now runs at another address", (former,))
-        text = "Run the doctor again with that address too, for the commands that tell the Sentinels"
-        return [Step(text, RunDoctor(), phase=VERIFY, condition=moved)]
-    [primary] = named
-    if any(lacks_most_keys(primary, replica) for replica in system.servers):
-        return []  # the plan promotes that replica
-    moved = Condition(
-        "primary-moved", f"If {former} has moved to {primary.address}", (former, primary.address)
-    )
-    return conditional_steps(
-        moved, [*readdress_steps(system, system.sentinel_views, primary), LEAVE_PLAN], VERIFY
-    )
+def new_address_step(former: str) -> Step:
+    """The step for a dead primary that may run at another address, which only the operator can name."""
+    moved = Condition("primary-moved", f"If {former} now runs at another address", (former,))
+    text = "Run the doctor again with that address too, for the commands that tell the Sentinels"
+    return Step(text, RunDoctor(), phase=VERIFY, condition=moved)

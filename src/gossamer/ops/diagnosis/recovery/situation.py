@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -32,11 +32,8 @@ class Recovery:
 class Situation:
     """The servers and the findings of one system."""
 
-    def __init__(
-        self, name: str, sample: Sample, findings: Sequence[Finding], unlinked_at: Mapping[str, float]
-    ) -> None:
+    def __init__(self, name: str, sample: Sample, findings: Sequence[Finding]) -> None:
         self.name, self.sample, self.place = name, sample, Place(name)
-        self.unlinked_at = unlinked_at  # when each replica lost its link, if that is known
         system = next((each for each in sample.systems if each.name == name), None)
         self.topology = system.kind if system else ""  # empty if no server of the target has answered
         self.seeds = system.seeds if system else []

@@ -12,7 +12,7 @@ from gossamer.ops.diagnosis.actions import AddSentinels, AwaitSync, Condition, S
 from gossamer.ops.diagnosis.best_copy import successor_among
 from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding
 from gossamer.ops.diagnosis.recovery.role_steps import bring_back_steps, sentinel_reset_steps, start_step
-from gossamer.ops.diagnosis.recovery.sentinel_steps import moved_primary_steps
+from gossamer.ops.diagnosis.recovery.sentinel_steps import new_address_step
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.replica_lag import LagHistory
 from gossamer.ops.diagnosis.rules.replica_links import is_loading_data
@@ -242,8 +242,8 @@ def unreplaced_primary(system: SystemWindow, view: SentinelView, are_all_stuck: 
         steps.append(
             Step(f"Make {address} answer the Sentinels, without a restart", Task("make-reachable", address))
         )
-    elif system.named_primaries() or not any(node.role == REPLICA for node in system.servers):
-        steps += moved_primary_steps(system, address)
+    elif not any(node.role == REPLICA for node in system.servers):
+        steps.append(new_address_step(address))
     yield Finding(
         CRITICAL,
         kinds.FAILOVER_BLOCKED,
