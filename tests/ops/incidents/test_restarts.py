@@ -105,6 +105,19 @@ def test_a_first_start_and_a_clean_restart_are_no_failures(product):
         assert status == 0 and "unknown" in findings["restarted"]["why"]
 
 
+def test_a_clean_restart_after_a_crash_is_no_crash(product):
+    with ServerProcess(product, DEFAULT_SAVES) as server:
+        server.crash()
+        server.start()
+        server.call("SET", "saved", 1)
+        server.terminate()
+        server.start()
+        status, findings, _ = doctor(address_of(server))
+        why = findings["restarted"]["why"]
+        assert status == 0 and "shows a shutdown" in why and "once without a shutdown" in why
+        assert "lost" not in why and server.value("GET", "saved") == b"1"
+
+
 def test_a_shared_log_blames_only_the_server_that_has_crashed(product, tmp_path):
     settings = (*DEFAULT_SAVES, "--logfile", str(tmp_path / "shared.log"))
     with ServerProcess(product, settings) as crashing:

@@ -65,10 +65,13 @@ def recent_start(server: Server) -> Iterator[Finding]:
     runs = runs_of_server(all_runs, process_id, facts.running_processes, may_daemonize)
     # By the time of the next start, because a killed process may have logged nothing for days.
     crashes = {later.began_at: run for run, later in pairwise(runs) if not run.has_shut_down}
-    if any(server.node.at - at <= REPORTED_S for at in crashes):
-        yield crashed(server, [run for at, run in crashes.items() if server.node.at - at <= COUNTED_S])
+    counted = [run for at, run in crashes.items() if server.node.at - at <= COUNTED_S]
+    if any(server.node.at - at <= REPORTED_S for at in crashes) and not runs[-2].has_shut_down:
+        yield crashed(server, counted)
     elif len(runs) > 1 and runs[-2].has_shut_down and follows_directly(runs[-1], runs[-2], all_runs):
         why = "Its log shows a shutdown before its start."
+        if counted:
+            why += f" Earlier in the last hour, it has ended {times_text(len(counted))} without a shutdown."
         yield restart_finding(server, NOTICE, "clean", "The server was shut down and started again", why, [])
     elif seen_count >= FREQUENT_RESTARTS:
         yield frequent_restarts(server, seen_count)
@@ -82,8 +85,7 @@ def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
     telling = next(
         (run for run in reversed(crashes) if run.crash_quotation() or run.exit_errors()), crashes[-1]
     )
-    times = number_of(len(crashes), "time") if len(crashes) > 1 else "once"
-    count = f"In the last hour, it has ended {times} without a shutdown."
+    count = f"In the last hour, it has ended {times_text(len(crashes))} without a shutdown."
     why = " ".join([telling.ending(), start_sentence(server), count, loss_sentence(server)])
     address = server.node.address
     if telling.crash_quotation():
@@ -96,6 +98,10 @@ def crashed(server: Server, crashes: Sequence[Run]) -> Finding:
     if len(crashes) > 1:
         return restart_finding(server, CRITICAL, "crashes", "The server keeps crashing", why, steps)
     return restart_finding(server, WARNING, "crash", "The server has crashed and started again", why, steps)
+
+
+def times_text(count: int) -> str:
+    return number_of(count, "time") if count > 1 else "once"
 
 
 def frequent_restarts(server: Server, count: int) -> Finding:
