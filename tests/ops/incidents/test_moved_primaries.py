@@ -106,3 +106,18 @@ def test_sentinels_learn_the_new_address_and_no_plan_promotes_the_replica(stack,
         follow_move(plan, primary, replica)
         do(replica, "SAVE", f"REPLICAOF 127.0.0.1 {primary.port}")
     check_data(primary, replica)
+
+
+@pytest.mark.processes
+@mainly_on(VALKEY)
+def test_two_idle_primaries_that_have_diverged_are_not_healthy(stack, product):
+    primary, replica = replicated(stack, product)
+    do(replica, "REPLICAOF NO ONE")
+    do(primary, "SET left 1")
+    with in_step(lambda: None):
+        assert not any(plan["steps"] for plan in examination([at(primary), at(replica)])[2])
+    do(replica, "SET right 1")
+    plan = plan_of(at(primary), at(replica))
+    assert plan["causes"][0]["kind"] == "two-primaries" and not changes_in(plan)
+    ProcessOperator([primary, replica]).follow([plan])
+    assert (primary.value("GET", "left"), replica.value("GET", "right")) == (b"1", b"1")
