@@ -13,7 +13,7 @@ from support.systems.clusters import ClusterOfProcesses
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import Incident, check_healthy, check_incident, diagnose, examination, repeating
-from support.tools.plans import ProcessOperator
+from support.tools.plans import ProcessOperator, is_running
 from support.tools.restarts import restart
 from support.tools.secured import PASSWORD
 from support.tools.system_incidents import (
@@ -327,3 +327,22 @@ def test_a_planned_failover_is_healthy_while_it_runs(stack, product):
 
     for _ in range(2):
         check_healthy([at(cluster.nodes[1])], work)
+
+
+@mainly_on(VALKEY)
+def test_a_shard_that_is_gone_is_not_started_and_is_forgotten_at_once(stack, product):
+    cluster = started(stack, product, replicas=1)
+    seed, owner = cluster.nodes[0], cluster.nodes[2]
+    gone = [owner, *(each for each in cluster.nodes if each.info().get("master_port") == str(owner.port))]
+    do(seed, f"SET {KEYS[0]} 1")
+    for server in gone:
+        server.crash()
+    operator = ProcessOperator(cluster.nodes)
+    for command in ("cluster fix", "cluster forget"):
+        steps = examination([at(seed)])[2][0]["steps"]
+        [given_up] = [each for each in steps if command in each["command"]]
+        later = [each for each in steps if each["number"] > given_up["number"]]
+        for step in (given_up, *later):  # also those after "run the doctor again"
+            operator.perform(step)
+        assert not any(map(is_running, gone))
+    assert seed.value("CLUSTER", "NODES").count(b"\n") == 4 and seed.value("GET", KEYS[0]) == b"1"

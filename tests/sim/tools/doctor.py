@@ -163,6 +163,9 @@ class DoctorsOperator(Operator):
     def holds_still_down(self, server):
         return not self.server_at(server).is_running
 
+    def holds_primary_runs(self, server):
+        return self.server_at(server).is_running
+
     def holds_ran_last(self, server, *others):
         """As the ends of their logs would tell. The injector lists the servers in the order in which they went down."""
         named = [each for each in self.scenario.injector.down if str(each) in (server, *others)]

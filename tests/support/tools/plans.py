@@ -112,6 +112,9 @@ class ProcessOperator(Operator):
     def holds_still_down(self, server):
         return not is_running(self.server_at(server))
 
+    def holds_primary_runs(self, server):
+        return is_running(self.server_at(server))
+
     def holds_start_fails(self, *_):
         return "start-fails" in self.true_conditions
 

@@ -110,7 +110,12 @@ def return_steps(situation: Situation, node: NodeSample) -> list[Step]:
     if quorum.lacks_majority() and node.address in quorum.missing:
         return quorum.majority_steps()
     steps = keep_files_steps(node, shard)
-    if situation.topology == "cluster":
+    is_shard_down = node.role != SENTINEL and not any(each.fields for each in shard)
+    if is_shard_down and primary is not None and primary.address != node.address:
+        # The primary's own steps can give the whole shard up.
+        runs = Condition("primary-runs", f"If {primary.address} runs again", (primary.address,))
+        steps.append(start_step(node, None if situation.topology == "cluster" else primary, condition=runs))
+    elif situation.topology == "cluster":
         steps += [start_step(node), *remove_spare_steps(situation, node)]
     elif quorum.has_primary():
         steps += quorum.return_steps(node)
@@ -151,4 +156,11 @@ def remove_spare_steps(situation: Situation, node: NodeSample) -> list[Step]:
     if any(each.slots and not each.fields for each in shard):
         return []
     replicas = [each for each in shard if str(each.status.primary) == node.address]
-    return remove_node_steps(node, replicas, situation.nodes.values())
+    others = [each for each in shard if each.state == DEAD and each.address != node.address]
+    if not others or any(each.fields for each in shard):
+        return remove_node_steps(node, replicas, situation.nodes.values())
+    only = Condition("only-primary-gone", f"If only {node.address} is gone for good", (node.address,))
+    return [
+        *remove_node_steps(node, replicas, situation.nodes.values(), others),
+        *(start_step(each, condition=only, is_alternative=True) for each in others),
+    ]

@@ -232,15 +232,25 @@ def forget_ghosts_steps(system: SystemWindow) -> list[Step]:
 
 
 def remove_node_steps(
-    dead: NodeSample, replicas: Sequence[NodeSample], nodes: Collection[NodeSample]
+    dead: NodeSample,
+    replicas: Sequence[NodeSample],
+    nodes: Collection[NodeSample],
+    dead_replicas: Sequence[NodeSample] = (),
 ) -> list[Step]:
-    """The alternative to starting a node without slots: removing it. There is none unless a member answers."""
+    """The alternative to starting a node without slots: removing it. There is none unless a member answers.
+
+    Its dead replicas are forgotten with it: `cluster forget` watches for a minute while another node is absent.
+    """
     seed = next((each.address for each in nodes if each.fields and not has_left(each)), None)
     if seed is None:
         return []
     is_move_target = any(dead.address in view.move_targets for view in map(cluster_view, nodes) if view)
     text, command, loses = removal_of(dead, replicas, seed, is_move_target)
     is_gone = Condition("gone", "If it is gone for good", (dead.address,))
+    if dead_replicas and not is_move_target:
+        addresses = tuple(each.address for each in (dead, *dead_replicas))
+        text, command = "Have the others forget them", tool_command("cluster forget", seed, *addresses)
+        is_gone = Condition("gone", "If it and its absent replicas are gone for good", addresses)
     return [Step(text, command, loses, REJOIN, is_alternative=True, condition=is_gone)]
 
 
