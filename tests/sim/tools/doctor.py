@@ -157,11 +157,14 @@ class DoctorsOperator(Operator):
     def holds_no_switch(self, *_):
         return not self.scenario.is_switching
 
-    def holds_newer_files(self, *_):
+    def holds_unreplicated_writes(self, *_):
         return False  # no scenario has a save between the loss of a link and that of the primary
 
     def holds_still_down(self, server):
         return not self.server_at(server).is_running
+
+    def holds_primary_runs(self, server):
+        return self.server_at(server).is_running
 
     def holds_ran_last(self, server, *others):
         """As the ends of their logs would tell. The injector lists the servers in the order in which they went down."""
