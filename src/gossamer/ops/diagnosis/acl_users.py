@@ -9,6 +9,9 @@ from typing import Final
 from gossamer.base.glob import match
 from gossamer.base.peers import HELLO_CHANNEL
 
+# How the rules in ACL LIST begin.
+LOGIN_RULES: Final = ("#", "on", "off", "nopass")
+PERMISSION_RULES: Final = ("+", "-", "~", "%", "&")
 ADMINISTRATION: Final = ("replicaof", "slaveof", "config|set", "acl|setuser")
 ADMINISTRATIVE_COMMANDS: Final = (
     *ADMINISTRATION,
@@ -80,6 +83,14 @@ class ListedRights:
 def listed_user(line: str) -> ListedUser:
     name, _, rules = line.removeprefix("user ").partition(" ")
     return ListedUser(name, [part.removesuffix(")").split(" ") for part in rules.split(" (")])
+
+
+def rules_of(lines: Sequence[str] | None, user: str, starts: tuple[str, ...]) -> set[str] | None:
+    """A user's rules of one sort. Empty if the server lacks the user, and None if its users are unknown."""
+    if not lines:
+        return None
+    words = next((line.split(" ")[2:] for line in lines if line.startswith(f"user {user} ")), [])
+    return {word for word in words if word.startswith(starts)}
 
 
 def restricted_users(lines: Iterable[str]) -> list[ListedUser]:

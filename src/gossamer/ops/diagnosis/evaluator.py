@@ -15,6 +15,7 @@ from gossamer.ops.diagnosis.changed_settings import with_changed_settings
 from gossamer.ops.diagnosis.evidence import Evidence
 from gossamer.ops.diagnosis.finding import NOTICE, SEVERITIES, Finding, Place
 from gossamer.ops.diagnosis.outages import LinkLosses
+from gossamer.ops.diagnosis.peer_users import with_peer_users
 from gossamer.ops.diagnosis.permanence import with_permanence
 from gossamer.ops.diagnosis.recovery.planner import with_recovery
 from gossamer.ops.diagnosis.recovery.unconfirmed_primary import possibly_hijacked, without_foreign_commands
@@ -43,7 +44,7 @@ class Evaluator:
         findings = [self.dated(finding) for finding in findings]
         findings = [with_changed_settings(finding, self.window) for finding in findings]
         findings = with_recovery(findings, sample, self.window.evidence.passwordless, self.link_losses.times)
-        findings = with_permanence(findings, self.window)
+        findings = with_permanence(with_peer_users(findings, self.window), self.window)
         self.since = {(finding.kind, finding.place): finding.since for finding in findings}
         self.window.findings = causes_first(findings)
         return list(self.window.findings)
@@ -59,6 +60,7 @@ class Evaluator:
         systems = {risk.place.system for risk in risks}
         suspects = {system: possibly_hijacked(system, sample, passwordless) for system in systems}
         risks = [without_foreign_commands(risk, suspects[risk.place.system]) for risk in risks]
+        risks = with_peer_users(risks, self.window)
         return sorted(with_permanence(risks, self.window), key=lambda risk: SEVERITIES.index(risk.severity))
 
     def run(self, rules: Iterable[Rule]) -> list[Finding]:

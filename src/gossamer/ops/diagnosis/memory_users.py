@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
-from gossamer.ops.diagnosis.actions import Change, Condition, Task
+from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.rules.consumer_groups import MANY_PENDING
 from gossamer.ops.diagnosis.rules.queues import (
     LONG,
@@ -17,7 +17,7 @@ from gossamer.ops.diagnosis.rules.queues import (
     largest_database,
     survey_name,
 )
-from gossamer.ops.diagnosis.server_view import Server, duration
+from gossamer.ops.diagnosis.server_view import Server, duration, setting_of
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.key_survey import Key, Prefix, survey_of
@@ -41,9 +41,19 @@ OVERHEADS: Final = {
         "Make clients unsubscribe from the channels that they have used",
     ),
 }
+LOWERED_SHARE: Final = 0.1  # of the memory, for what a setting limits
+# By the field of INFO: the setting that limits it, and what a lower value costs.
 LOWERED: Final = {
-    "mem_replication_backlog": "repl-backlog-size",
-    "tracking_total_keys": "tracking-table-max-keys",
+    "mem_replication_backlog": (
+        "repl-backlog-size",
+        Condition(
+            "full-syncs-acceptable", "If replicas may need a full synchronization after a shorter absence"
+        ),
+    ),
+    "tracking_total_keys": (
+        "tracking-table-max-keys",
+        Condition("invalidations-acceptable", "If clients may get more invalidations"),
+    ),
 }
 
 
@@ -71,7 +81,7 @@ def memory_users(server: Server) -> Iterator[MemoryUser]:
             yield MemoryUser(
                 taken,
                 f"{what} take about {size_text(taken)}.",
-                (Step(advice, reduction(field), phase=PREVENT),),
+                reduction_steps(server, field, unit_bytes, advice),
             )
     survey = survey_of(server.node)
     yield from (large_key(server, key) for key in survey.keys[:1])
@@ -87,9 +97,16 @@ def memory_users(server: Server) -> Iterator[MemoryUser]:
         )
 
 
-def reduction(field: str) -> Task:
-    name = "reduce-overhead"
-    return Change(name, "", (LOWERED[field],)) if field in LOWERED else Task(name)
+def reduction_steps(server: Server, field: str, unit_bytes: int, advice: str) -> tuple[Step, ...]:
+    """A setting is lowered only if it is known to allow more than its share of the memory."""
+    if field not in LOWERED:
+        return (Step(advice, Task("reduce-overhead"), phase=PREVENT),)
+    name, condition = LOWERED[field]
+    memory_bytes = server.number("maxmemory") or server.number("total_system_memory")
+    value, present = int(memory_bytes * LOWERED_SHARE / unit_bytes), setting_of(server.node, name) or ""
+    if not value or not present.isdecimal() or 0 < int(present) <= value:  # 0 means no limit
+        return ()
+    return server.config_set(name, value, advice, phase=PREVENT, condition=condition)
 
 
 def largest_keys_step(server: Server, database: int) -> Step:

@@ -28,6 +28,8 @@ ROLE: Final = "replicaof"
 REWRITE: Final = ("CONFIG", "REWRITE")
 SAVE_USERS: Final = ("ACL", "SAVE")
 BY_HAND: Final = ()
+# For each step that rewrites a file. No server reports its command line.
+OVERRIDDEN: Final = " (at a restart, an option on the command line overrides the rewritten file)"
 
 Choice = tuple[Step, ...]  # a step and its alternatives
 
@@ -184,7 +186,7 @@ class Keeper:
             yield from () if acl_file else [BY_HAND]
         elif not has_file or node.address in self.window.evidence.without_config:
             yield BY_HAND
-        elif not change.is_rewritten:
+        else:
             yield REWRITE
 
     def has_sentinels(self, node: NodeSample) -> bool:
@@ -206,11 +208,18 @@ class Keeper:
                 last[key] = index
         steps: list[Step] = []
         for index, (choice, _) in enumerate(choices):
-            steps += choice
+            steps += (self.with_caveat(step, finding) for step in choice)
             for phase, condition in (key for key in groups if last[key] == index):
                 keeping = self.keeping_steps(groups[phase, condition])
                 steps += (replace(step, phase=phase, condition=condition) for step in keeping)
         return replace(finding, steps=steps)
+
+    def with_caveat(self, step: Step, finding: Finding) -> Step:
+        """`gossamer config set` needs no further step, but has the same limit as CONFIG REWRITE."""
+        if step.command is None or step.command.subcommand != "config set":
+            return step
+        rewrites = any(REWRITE in self.saving_requests(each) for each in self.changes(step, finding))
+        return replace(step, text=step.text + OVERRIDDEN) if rewrites else step
 
     def phase_after(self, step: Step, finding: Finding) -> int:
         """Saving waits for the end of the plan, unless the operator may take this step and never get there."""
@@ -221,7 +230,8 @@ class Keeper:
         by_request: dict[tuple[str, ...], list[Changed]] = {}
         for change in changes:
             for request in self.saving_requests(change):
-                by_request.setdefault(request, []).append(change)
+                if request != REWRITE or not change.is_rewritten:
+                    by_request.setdefault(request, []).append(change)
         for request, own in by_request.items():
             yield from saving_steps(request, own) if request else [self.step_by_hand(own)]
 
@@ -248,7 +258,7 @@ def saving_steps(request: Sequence[str], changes: Sequence[Changed]) -> list[Ste
     if len(servers) > NAMED_MAX:
         text = f"Send {' '.join(request)} to {listed(servers)}, or a restart undoes the change of {what}"
         return [Step(text, KeepChanges(servers, directives))]
-    caveat = "" if request == SAVE_USERS else " (its command line overrides the file)"
+    caveat = "" if request == SAVE_USERS else OVERRIDDEN
     return [
         Step(f"Keep {what} for the next start of {server}{caveat}", cli_command(server, *request))
         for server in servers
@@ -270,7 +280,11 @@ def condition_after(choice: Sequence[Step], changes: Sequence[Changed]) -> Condi
     """The condition under which the operator has made these changes."""
     if len(choice) == 1:
         return choice[0].condition
-    return Condition("changed", f"If you have changed {names_text([each.directive for each in changes])}")
+    return changed_condition([each.directive for each in changes])
+
+
+def changed_condition(directives: Collection[str]) -> Condition:
+    return Condition("changed", f"If you have changed {names_text(directives)}")
 
 
 def names_text(directives: Collection[str]) -> str:

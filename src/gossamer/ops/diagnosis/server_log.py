@@ -130,7 +130,7 @@ SPECIAL_REPAIRS: Final = {
     ),
     r"by signal 9\b": Repair("add-memory", "Give {server} enough memory that the OOM killer spares its fork"),
     r"File too large|by signal 25\b": RAISE_FILE_SIZE,
-    "No space left on device|[Qq]uota exceeded|Short write while": FREE_SPACE,
+    "No space left on device|[Qq]uota exceeded|Short write while|: short write": FREE_SPACE,
     "Input/output error": Repair("fix-directory", "Repair the disk on which {server} has {dir}"),
     "RDB format version": Repair("upgrade-replica", "Install the release of its primary for {server}"),
     "wrong version number": Repair(

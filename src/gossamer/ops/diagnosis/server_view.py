@@ -150,7 +150,8 @@ class Server:
         `gossamer config set` changes all servers. That could lower another's limit, and fails if one does not answer.
         """
         text = text or f"Set {name}"
-        has_file = bool(self.node.info.get("config_file"))
+        # All servers of a system choose alike, or a plan would change one of them twice.
+        has_file = any(each.info.get("config_file") for each in (self.node, *self.peers))
         changes_all = has_file and self.window.is_uniform(self.node.system, name.replace("-", "_"))
         if changes_all:
             command = config_set_command(self.window.latest, self.linked_primary() or self.node, name, value)

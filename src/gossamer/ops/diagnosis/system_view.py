@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from functools import cached_property
 from typing import Final
@@ -17,6 +18,7 @@ from gossamer.ops.diagnosis.finding import Place
 from gossamer.ops.diagnosis.server_view import Server, of_application
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import Window, part_of
+from gossamer.ops.sampling.client_list import clients_of
 from gossamer.ops.sampling.cluster_views import ClusterView, cluster_view
 from gossamer.ops.sampling.samples import PRIMARY, SENTINEL, NodeSample, SystemSample
 from gossamer.ops.sampling.sentinel_views import SentinelView, sentinel_view
@@ -24,6 +26,7 @@ from gossamer.ops.sampling.sentinel_views import SentinelView, sentinel_view
 SETTLED_S: Final = 3.0  # a state that has lasted this long is no step of a failover or a restart
 DEMOTION_S: Final = 25.0  # Sentinels demote the old primary up to 20 s after a failover
 NAMED_MAX: Final = 3
+SENTINEL_CLIENT: Final = re.compile(r"\bsentinel-\w+-(cmd|pubsub)\b")
 NETWORK_CAUSES: Final = NO_CONTACT | {ErrorCause.REFUSED, ErrorCause.UNKNOWN_HOST, ErrorCause.NOT_CONNECTED}
 
 
@@ -175,6 +178,16 @@ class SystemWindow:
     def senders(self, node: NodeSample, commands: Iterable[str]) -> str:
         """The commands with the clients that have just sent them, for `Finding.who`."""
         return Server(self.window, node).senders(commands)
+
+
+def has_sentinel_clients(nodes: Iterable[NodeSample]) -> bool:
+    """Whether a Sentinel is connected to one of these servers. It names its connections sentinel-ID-cmd and -pubsub."""
+    for clients in map(clients_of, nodes):
+        labels = [each.label for each in clients.subscribers]
+        labels += (label for senders in clients.senders.values() for label in senders)
+        if any(map(SENTINEL_CLIENT.search, labels)):
+            return True
+    return False
 
 
 def listed(items: Iterable[object], separator: str = ", ") -> str:

@@ -9,6 +9,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.commands import Secret
 from gossamer.ops.common.key_names import name_text
 from gossamer.ops.diagnosis import kinds
+from gossamer.ops.diagnosis.acl_users import LOGIN_RULES, PERMISSION_RULES, rules_of
 from gossamer.ops.diagnosis.actions import USERS, Change, Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding
 from gossamer.ops.diagnosis.rule import server_rule
@@ -21,9 +22,6 @@ from gossamer.ops.sampling.samples import REFUSED_UNTIL
 REPEATED: Final = 3  # fewer are a person's typing errors
 UNLOGGED_LOGINS: Final = 6  # a tool that tries a password first fails a few times on a server without one
 PAUSED_S: Final = 30  # clients that have failed may wait this long before they try again
-# How the rules in ACL LIST begin.
-LOGIN_RULES: Final = ("#", "on", "off", "nopass")
-PERMISSION_RULES: Final = ("+", "-", "~", "%", "&")
 ADD_CLIENT_PASSWORD: Final = Secret("CLIENT_PASSWORD", prefix=">")
 FIX_LOGIN: Final = Step("Give these clients the current user name and password", Task("fix-client-login"))
 
@@ -55,12 +53,7 @@ def history_text(server: Server, found: Sequence[Denial]) -> str:
 
 
 def user_rules(server: Server, address: str, user: str, starts: tuple[str, ...]) -> set[str] | None:
-    """A user's rules of one sort at an address. Empty if it lacks the user, and None if its users are unknown."""
-    lines = server.window.evidence.users.get(address)
-    if not lines:
-        return None
-    words = next((line.split(" ")[2:] for line in lines if line.startswith(f"user {user} ")), [])
-    return {word for word in words if word.startswith(starts)}
+    return rules_of(server.window.evidence.users.get(address), user, starts)
 
 
 def peer_difference(server: Server, user: str, starts: tuple[str, ...]) -> str:
@@ -259,8 +252,10 @@ def is_granted(server: Server, found: Sequence[Denial]) -> bool:
 
 def granting_step(server: Server, denial: Denial) -> Step:
     if denial.user_exists and (rule := granting_rule(denial)):
+        # Only the application's authors know the pattern of its names, and a guess could grant too much.
+        only = f"Grant only this {denial.reason} (for others like it, write their pattern in its place)"
         return Step(
-            "Grant it",
+            "Grant it" if denial.reason == "command" else only,
             server.cli("ACL", "SETUSER", denial.user, rule),
             condition=Condition("right-intended", "If the user should have this right"),
         )

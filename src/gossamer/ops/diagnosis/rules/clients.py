@@ -7,10 +7,12 @@ from itertools import pairwise
 from typing import Final
 
 from gossamer.ops.common.amounts import number_of
+from gossamer.ops.common.commands import NEW_PASSWORD
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.changed_settings import is_lowered
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind
+from gossamer.ops.diagnosis.passwords import auth_pass_steps
 from gossamer.ops.diagnosis.rule import server_rule
 from gossamer.ops.diagnosis.server_view import Server, command_text, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
@@ -121,7 +123,8 @@ def protected_mode_finding(server: Server) -> Finding:
     look = Step(
         "Check its protected-mode, and the error that the refused clients get", Task("check-settings")
     )
-    return server.finding(CRITICAL, PROTECTED_MODE, title, why, PROTECTED_STEPS if is_protected else [look])
+    steps = [*PROTECTED_STEPS, *auth_pass_steps(server, NEW_PASSWORD)] if is_protected else [look]
+    return server.finding(CRITICAL, PROTECTED_MODE, title, why, steps)
 
 
 def leaked_connections(server: Server) -> Iterator[Finding]:

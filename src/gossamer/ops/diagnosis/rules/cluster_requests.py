@@ -161,6 +161,8 @@ def hot_shard(system: SystemWindow) -> Iterator[Finding]:
         return
     node = system.nodes[address]
     share = growth_per_second(system, node, "used_cpu_user", "used_cpu_sys")
+    if share < HOT_CPU_SHARE and is_moving_slots(system):
+        return  # the commands that move the keys count too
     yield Finding(
         WARNING if share >= HOT_CPU_SHARE else NOTICE,
         kinds.HOT_SHARD,

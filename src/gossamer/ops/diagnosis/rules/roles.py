@@ -83,12 +83,27 @@ def two_primaries(system: SystemWindow) -> Iterator[Finding]:
 
 def running_failover(system: SystemWindow, primaries: Sequence[NodeSample], place: Place) -> Finding:
     why = f"Until it ends, both {' and '.join(node.address for node in primaries)} are primaries."
-    if system.kind == "sentinel":
-        why += " What clients still write to the former one is lost. `gossamer failover` pauses the writes first."
+    if former := next((node for node in primaries if takes_lost_writes(system, node, primaries)), None):
+        why += (
+            f" Clients still write to {former.address}, which loses those writes."
+            " `gossamer failover` pauses the writes first."
+        )
     steps = [Step("Wait half a minute", Task("wait"))]
     return Finding(
         NOTICE, kinds.TWO_PRIMARIES, place, "A failover is running", why, steps=steps, variant="failover"
     )
+
+
+def takes_lost_writes(system: SystemWindow, node: NodeSample, primaries: Sequence[NodeSample]) -> bool:
+    """Whether Sentinels have replaced a primary, and it has changed keys since we first saw its successor."""
+    own = system.window.answers_of(node)
+    for other in primaries if system.kind == "sentinel" else ():
+        if other is not node and other.fields.get("master_replid2") == node.status.replication_id:
+            since = min(each.at for each in system.window.answers_of(other) if each.role == PRIMARY)
+            first = next((each for each in own if each.at >= since), node)
+            if node.growth_since(first, CHANGES):
+                return True
+    return False
 
 
 def rival_primaries(system: SystemWindow, primaries: Sequence[NodeSample], place: Place) -> Finding:
@@ -412,7 +427,7 @@ def refusing_replica(system: SystemWindow, node: NodeSample) -> Finding | None:
     is_passing = len(counts) == 1 or system.is_switching(node.shard)
     primary = system.primary_of(node)
     steps = [point_clients_step(primary)]
-    if primary is not None and node.status.is_in_sync:
+    if primary is not None and node.status.is_in_sync and not is_passing:  # that would undo the failover
         command = tool_command("failover", primary.address, "--to", node.address)
         steps.append(Step(f"Have it hand over to {node.address}", command, is_alternative=True))
     return Finding(

@@ -13,13 +13,13 @@ from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Change, Condition, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.key_counts import evicts_any_key
+from gossamer.ops.diagnosis.passwords import auth_pass_steps, password_steps, protected_peers
 from gossamer.ops.diagnosis.recovery.role_steps import is_in_cluster
 from gossamer.ops.diagnosis.risks import (
     USE_DOCTOR_USER,
     ignore_step,
     reported_settings,
     server_setting_steps,
-    setting_steps,
 )
 from gossamer.ops.diagnosis.rule import sample_rule, server_rule
 from gossamer.ops.diagnosis.rules.stalls import CHECK_HUGE_PAGES
@@ -122,24 +122,34 @@ def missing_password(server: Server) -> Iterator[Finding]:
     settings = reported_settings(window, node)
     bound = set((settings.get("bind") or "").replace("-", " ").split())
     is_local = bool(bound) and bound <= LOOPBACK
-    words = ("masterauth", NEW_PASSWORD, "requirepass", NEW_PASSWORD)
-    if is_local or settings.get("protected-mode") == "yes":
+    is_closed = is_local or settings.get("protected-mode") == "yes"
+    is_open = not is_closed and "bind" in settings and "protected-mode" in settings
+    if not is_open and (peers := protected_peers(server)):
+        yield server.finding(
+            WARNING,
+            kinds.NO_PASSWORD,
+            "The server has no password, unlike the others",
+            f"{peers[0]} requires one. This server refuses the clients that send it, and admits those that send none.",
+            password_steps(server),
+            variant="differs",
+        )
+    elif is_closed:
         create_users = Step("Create ACL users", file_command("acl", "SUBCOMMAND"), is_alternative=True)
         yield server.finding(
             NOTICE,
             kinds.NO_PASSWORD,
             "Every local user has full access",
             "No password is required. Other hosts cannot connect.",
-            setting_steps(window, node.system, "Set a password", *words, alternative=create_users),
+            password_steps(server, create_users),
         )
-    elif "bind" in settings and "protected-mode" in settings:
+    elif is_open:
         yield server.finding(
             CRITICAL,
             kinds.NO_PASSWORD,
             "Anyone who can reach the server has full access",
             "No password is required, and other hosts can connect. Attackers scan for such servers.",
             [
-                *setting_steps(window, node.system, "Set a password", *words),
+                *password_steps(server),
                 Step("Put the port behind a firewall", Task("close-port")),
             ],
         )
@@ -156,6 +166,7 @@ def missing_password(server: Server) -> Iterator[Finding]:
                     Change("set-without-config", directives=("requirepass",)),
                     is_alternative=True,
                 ),
+                *auth_pass_steps(server, NEW_PASSWORD),
             ],
         )
 

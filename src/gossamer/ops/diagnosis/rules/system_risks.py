@@ -30,7 +30,7 @@ from gossamer.ops.diagnosis.rules.clusters import is_moving_slots
 from gossamer.ops.diagnosis.rules.host_risks import shared_hosts
 from gossamer.ops.diagnosis.rules.replica_links import replication_user_step
 from gossamer.ops.diagnosis.steps import Step
-from gossamer.ops.diagnosis.system_view import SystemWindow
+from gossamer.ops.diagnosis.system_view import SystemWindow, has_sentinel_clients
 from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample
 
@@ -42,7 +42,10 @@ NO_REPLICA: Final = Kind("no-replica", "A primary has no replica.")
 ENCODINGS: Final = Kind(
     "encodings", "A primary can send [values that crash its replica](persistence.md#values-of-16378-bytes)."
 )
-NO_SENTINEL: Final = Kind("no-sentinel", "A primary has replicas, but no automatic failover.")
+NO_SENTINEL: Final = Kind(
+    "no-sentinel",
+    "A primary has replicas, but no automatic failover, or Sentinels that were not named to the tool.",
+)
 FEW_SENTINELS: Final = Kind("few-sentinels", "There are fewer than three Sentinels.")
 CLOCK_SKEW: Final = Kind(
     "clock-skew",
@@ -171,11 +174,19 @@ def missing_replica(system: SystemWindow, primary: NodeSample) -> Iterator[Findi
 
 def manual_failover(system: SystemWindow, primary: NodeSample, replicas: Sequence[NodeSample]) -> Finding:
     command = "gossamer failover" if primary.status.quorum.group else "gossamer failover --force"
-    name_sentinels = Step(
-        "Name them to the doctor",
-        tool_command("doctor", "sentinel://HOST/NAME"),
-        condition=Condition("has-sentinels", "If Sentinels already watch the servers"),
-    )
+    doctor = tool_command("doctor", "sentinel://HOST/NAME")
+    if has_sentinel_clients([primary, *replicas]):
+        return Finding(
+            NOTICE,
+            NO_SENTINEL,
+            Place.of(primary),
+            "Its Sentinels were not checked",
+            "Sentinels are connected to the servers, but the doctor was not given their address.",
+            steps=[Step("Name them to the doctor", doctor)],
+            variant="unnamed",
+        )
+    watched = Condition("has-sentinels", "If Sentinels already watch the servers")
+    name_sentinels = Step("Name them to the doctor", doctor, condition=watched)
     return Finding(
         NOTICE,
         NO_SENTINEL,
@@ -311,6 +322,7 @@ def stale_login_finding(window: Window, stale: StaleLogin) -> Finding:
 def may_be_demoted(window: Window, place: Place) -> bool:
     """Whether Sentinels, a cluster or a quorum can make this primary a replica."""
     is_plain = any(each.name == place.system and each.kind == "replication" for each in window.latest.systems)
+    is_plain &= not has_sentinel_clients(node for node in window.latest.nodes if node.system == place.system)
     settings = window.evidence.settings.get(place.server, NO_SETTINGS)
     return not is_plain or settings.get("durability") == "quorum" or bool(settings.get("group-members"))
 
