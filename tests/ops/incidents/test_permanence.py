@@ -8,22 +8,16 @@ import pytest
 
 from gossamer.config.directives import DIRECTIVES
 from gossamer.ops import diagnosis
-from support.servers import ServerProcess, program_of
+from support.servers import ServerProcess
 from support.tools.data_path import at, do
 from support.tools.incidents import examination, in_step
 from support.tools.made_fields import FULL, alerts, calls, settings
 from support.tools.plans import ProcessOperator
-from support.tools.restarts import restart
+from support.tools.restarts import ServerWithFile, restart
 from support.tools.system_incidents import GOSSAMER, QUICK, REDIS, VALKEY
 
 USER = "user orders on >secret ~* +@read +set"
 GROUP = {"group_state": "leading", "quorum_state": "serving", "group_shared_version": 1}
-
-
-class ServerWithFile(ServerProcess):
-    def command_line(self):
-        program = program_of(self.kind)
-        return [*program, str(self.directory / "server.conf"), *super().command_line()[len(program) :]]
 
 
 def misconfigured(product, files, directory):

@@ -8,20 +8,10 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.sampling.key_survey import Group
 from gossamer.ops.sampling.samples import REPLICA, SENTINEL
 from gossamer.ops.screens.readings import Readings
-from support.tools.made_fields import FULL, MB, alerts, calls, examined, settings, surveyed
+from support.tools.made_fields import FULL, LINKED, MB, alerts, calls, examined, findings, settings, surveyed
 from support.tools.made_samples import down, node, sample
 
-LINKED = {"master_host": "a", "master_port": 1, "master_link_status": "up", "master_replid": "r"}
 KEYS = {"db0": "keys=5,expires=0"}
-
-
-def findings(nodes_at, seconds=range(3), kind="replication"):
-    readings = Readings()
-    for second in seconds:
-        made = sample(second, *nodes_at(second))
-        made.systems[0].kind, made.systems[0].primary_name = kind, "orders"
-        found = readings.add_sample(made).alerts
-    return {each.kind: each for each in found}
 
 
 def test_maxmemory_is_not_raised_beyond_the_memory_of_the_host():

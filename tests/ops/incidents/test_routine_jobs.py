@@ -3,8 +3,7 @@
 import pytest
 
 from gossamer.ops.sampling.samples import REPLICA
-from ops.incidents.test_preconditions import LINKED, findings
-from support.tools.made_fields import calls
+from support.tools.made_fields import LINKED, calls, findings
 from support.tools.made_samples import node
 
 

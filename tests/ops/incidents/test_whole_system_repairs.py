@@ -6,14 +6,13 @@ import resource
 
 import pytest
 
-from ops.incidents.test_permanence import ServerWithFile
 from support.servers import ServerProcess, wait_until
 from support.systems.sentinels import NAME, SentinelGroup
 from support.tools.data_path import at, do
 from support.tools.incidents import examination, in_step
 from support.tools.manager import run_tool
 from support.tools.plans import ProcessOperator
-from support.tools.restarts import PASSWORD, administrator, restart, state_of
+from support.tools.restarts import PASSWORD, ServerWithFile, administrator, restart, state_of
 from support.tools.system_incidents import GOSSAMER, QUICK, REDIS, VALKEY, mainly_on
 
 pytestmark = pytest.mark.processes
@@ -146,7 +145,7 @@ def test_each_setting_is_changed_once_and_with_a_value(stack, product, tmp_path)
         plans = examination([at(primary)])[2]
     changes = [step for step in plans[0]["steps"] if step["command"]]
     assert [step["command"].split()[4] for step in changes] == ["maxmemory", "repl-backlog-size"]
-    assert all(step["condition"] and "command line overrides" in step["text"] for step in changes)
+    assert all(step["condition"] and "command-line option overrides" in step["text"] for step in changes)
     ProcessOperator().follow(plans)
     for server in (replica, primary):
         restart(server)

@@ -10,6 +10,7 @@ from gossamer.ops.screens.readings import Readings
 from support.tools.made_samples import START, node, sample
 
 MB = 1 << 20
+LINKED = {"master_host": "a", "master_port": 1, "master_link_status": "up", "master_replid": "r"}
 FULL = {"used_memory": 20 * MB, "maxmemory": 10 * MB, "maxmemory_policy": "noeviction"}
 
 
@@ -32,6 +33,15 @@ def examined(*states, peer=None, **evidence):
 
 def alerts(*states, peer=None):
     return {alert.kind: alert for alert in reading_of(*states, peer=peer).alerts}
+
+
+def findings(nodes_at, seconds=range(3), kind="replication"):
+    readings = Readings()
+    for second in seconds:
+        made = sample(second, *nodes_at(second))
+        made.systems[0].kind, made.systems[0].primary_name = kind, "orders"
+        found = readings.add_sample(made).alerts
+    return {each.kind: each for each in found}
 
 
 def settings(values):

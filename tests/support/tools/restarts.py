@@ -4,9 +4,15 @@ import contextlib
 import os
 import re
 
-from support.servers import ServerProcess, wait_until
+from support.servers import ServerProcess, program_of, wait_until
 
 PASSWORD = "secret"  # of the tests that set their own
+
+
+class ServerWithFile(ServerProcess):
+    def command_line(self):
+        program = program_of(self.kind)
+        return [*program, str(self.directory / "server.conf"), *super().command_line()[len(program) :]]
 
 
 def started_at(address):

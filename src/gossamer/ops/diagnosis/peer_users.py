@@ -76,10 +76,15 @@ def repeated(step: Step, finding: Finding, window: Window) -> Iterator[Step]:
     if command.server not in servers or len(servers) == 1:
         yield step
         return
-    text = step.text if rules_of(ours, user, LOGIN_RULES) else f"Create the user {user}"
     if step.is_alternative:  # only one step can replace another
         yield step
         servers.remove(command.server)
         step = replace(step, is_alternative=False, condition=changed_condition([USERS]))
     for server in servers:
-        yield replace(step, text=f"{text} on {server}", action=cli_command(server, *request))
+        action = cli_command(server, *request)
+        if rules_of(ours, user, LOGIN_RULES):
+            yield replace(step, action=action, caveat="each server has its own users")
+        else:
+            yield Step(
+                f"Create the user {user} on {server}", action, phase=step.phase, condition=step.condition
+            )

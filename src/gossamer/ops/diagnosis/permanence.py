@@ -29,7 +29,7 @@ REWRITE: Final = ("CONFIG", "REWRITE")
 SAVE_USERS: Final = ("ACL", "SAVE")
 BY_HAND: Final = ()
 # For each step that rewrites a file. No server reports its command line.
-OVERRIDDEN: Final = " (at a restart, an option on the command line overrides the rewritten file)"
+OVERRIDDEN: Final = "a command-line option overrides the rewritten file"
 
 Choice = tuple[Step, ...]  # a step and its alternatives
 
@@ -219,7 +219,7 @@ class Keeper:
         if step.command is None or step.command.subcommand != "config set":
             return step
         rewrites = any(REWRITE in self.saving_requests(each) for each in self.changes(step, finding))
-        return replace(step, text=step.text + OVERRIDDEN) if rewrites else step
+        return replace(step, caveat=OVERRIDDEN) if rewrites else step
 
     def phase_after(self, step: Step, finding: Finding) -> int:
         """Saving waits for the end of the plan, unless the operator may take this step and never get there."""
@@ -260,7 +260,7 @@ def saving_steps(request: Sequence[str], changes: Sequence[Changed]) -> list[Ste
         return [Step(text, KeepChanges(servers, directives))]
     caveat = "" if request == SAVE_USERS else OVERRIDDEN
     return [
-        Step(f"Keep {what} for the next start of {server}{caveat}", cli_command(server, *request))
+        Step(f"Keep {what} for the next start of {server}", cli_command(server, *request), caveat=caveat)
         for server in servers
     ]
 

@@ -34,14 +34,16 @@ class Step:
     phase: int = REPAIR
     is_alternative: bool = False  # it is done instead of the step before it
     condition: Condition | None = None
+    caveat: str = ""  # a clause that says how far its effect reaches
 
     @property
     def command(self) -> Command | None:
         return self.action if isinstance(self.action, Command) else None
 
     def instruction(self) -> str:
-        """The text with its condition."""
-        return printable(f"{self.condition.text}, {continued(self.text)}" if self.condition else self.text)
+        """The text with its condition and its caveat."""
+        text = f"{self.text} ({self.caveat})" if self.caveat else self.text
+        return printable(f"{self.condition.text}, {continued(text)}" if self.condition else text)
 
     def heading(self) -> str:
         """All that the step says, except its command."""

@@ -253,7 +253,7 @@ def is_granted(server: Server, found: Sequence[Denial]) -> bool:
 def granting_step(server: Server, denial: Denial) -> Step:
     if denial.user_exists and (rule := granting_rule(denial)):
         # Only the application's authors know the pattern of its names, and a guess could grant too much.
-        only = f"Grant only this {denial.reason} (for others like it, write their pattern in its place)"
+        only = f"Grant only this {denial.reason}, or write a pattern for all like it in its place"
         return Step(
             "Grant it" if denial.reason == "command" else only,
             server.cli("ACL", "SETUSER", denial.user, rule),
