@@ -36,8 +36,8 @@ def move(primary, replica):
     wait_until(lambda: primary.value("SET", "after", 1) == b"OK")
 
 
-def follow_move(plan, *servers):
-    assert plan["causes"][0]["kind"] == "moved-primary", plan
+def follow_move(plan, *servers, is_proven=False):
+    assert plan["causes"][0]["kind"] == ("announced" if is_proven else "down"), plan
     values = {"SERVER_PASSWORD": PASSWORD, str(DOWN_AFTER_MS): str(PATIENT_MS)}
     operator = ProcessOperator(servers, values=values)
     operator.true_conditions.add("primary-moved")
@@ -62,7 +62,7 @@ def test_a_replica_is_pointed_at_the_primary_that_continues_its_history(stack, p
     plan = plan_of(at(replica), at(primary))
     [relink] = changes_in(plan)
     assert relink.endswith(f"REPLICAOF 127.0.0.1 {primary.port}")
-    follow_move(plan, primary, replica)
+    follow_move(plan, primary, replica, is_proven=True)
     check_data(primary, replica)
 
 
@@ -97,7 +97,7 @@ def test_sentinels_learn_the_new_address_and_no_plan_promotes_the_replica(stack,
     with in_step(lambda: None):
         plan = examination(targets)[2][0]
     assert not {"start", "stop"} & {*changes_in(plan)} and "gossamer failover" not in str(plan)
-    follow_move(plan, primary, replica)
+    follow_move(plan, primary, replica, is_proven=not options)
     assert sentinel.state("SENTINEL", "MASTER", NAME)["port"] == str(primary.port)
     if options:
         with in_step(lambda: None):

@@ -129,6 +129,16 @@ def test_a_replica_waits_for_the_synchronization_of_its_own_primary():
     assert {each.severity for each in found if each.kind == "cut-off"} == {"notice"}
 
 
+@pytest.mark.parametrize(("linked_at", "severity"), [(9, "notice"), (3, "warning")])
+def test_a_replica_has_a_moment_to_connect_after_its_own_primary_has(linked_at, severity):
+    def nodes(second):
+        upstream = LINKED | {"master_link_status": "up" if second >= linked_at else "down"}
+        waiting = LINKED | {"master_host": "b", "master_link_status": "down"}
+        return node(), node("c:1", REPLICA, **waiting), node("b:1", REPLICA, **upstream)
+
+    assert findings(nodes, range(10))["cut-off"].severity == severity
+
+
 def test_slot_commands_that_a_replica_could_not_replay_are_no_divergence():
     replica = LINKED | {"unexpected_error_replies": 7} | calls("cluster|setslot", 9, failed=7)
     assert "diverged" not in findings(lambda _: [node(), node("b:1", REPLICA, **replica)])

@@ -88,11 +88,6 @@ QUERY_LIMIT: Final = Kind(
 QUORUM_LAG: Final = Kind("quorum-lag", "Writes wait long to be committed.")
 QUORUM_LOST: Final = Kind("quorum-lost", "The primary has lost its majority, and refuses reads and writes.")
 READONLY: Final = Kind("readonly", "Clients write to a replica, and get `READONLY`.")
-MOVED_PRIMARY: Final = Kind(
-    "moved-primary",
-    "The primary is dead at the address that its replicas or Sentinels know, and another named server is, or may be, "
-    "that primary.",
-)
 REDIRECTS: Final = Kind("redirects", "A node keeps answering `MOVED`, although no slot has moved.")
 SENTINEL_COMMANDS: Final = Kind(
     "sentinel-commands",

@@ -30,7 +30,7 @@ from gossamer.ops.diagnosis.recovery.endangered_copies import (
     unlinked_replica_recoveries,
 )
 from gossamer.ops.diagnosis.recovery.promotion import promotion_steps
-from gossamer.ops.diagnosis.recovery.situation import Recovery, Situation
+from gossamer.ops.diagnosis.recovery.situation import Moved, Recovery, Situation
 from gossamer.ops.diagnosis.recovery.unconfirmed_primary import (
     ownership_steps,
     possibly_hijacked,
@@ -68,9 +68,11 @@ def with_recovery(
 
 def with_move_steps(findings: list[Finding]) -> list[Finding]:
     """Give the consequences of a primary's move the steps of that move, because their own take it for dead."""
-    for move in [each for each in findings if each.kind == kinds.MOVED_PRIMARY]:
+    for move in [each for each in findings if each.fact(Moved)]:
         findings = [
-            replace(each, steps=move.steps)
+            replace(
+                each, steps=move.steps, leads_to=tuple(kind for kind in each.leads_to if kind != move.kind)
+            )
             if each.kind in move.leads_to and each.place == move.place
             else each
             for each in findings
@@ -101,7 +103,11 @@ def with_steps(
 
 def recoveries_of(situation: Situation) -> Iterator[Recovery]:
     """All recoveries of a system. The promotions come first, because the others depend on `Situation.successors`."""
-    moved = [node for node in situation.nodes.values() if situation.finding(kinds.MOVED_PRIMARY, node)]
+    moved = [
+        node
+        for node in situation.nodes.values()
+        if any(each.fact(Moved) for each in situation.findings_at(node))
+    ]
     if any(situation.sample.primary_of(node) is None for node in moved):
         return  # a promotion or a start could make a second primary
     returning = []

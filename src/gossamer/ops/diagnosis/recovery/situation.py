@@ -17,6 +17,11 @@ UNLINKED: Final = (kinds.CUT_OFF, kinds.MASTERAUTH, kinds.SYNC_LOOP, kinds.SYNC_
 
 
 @dataclass(frozen=True)
+class Moved:
+    """The fact that a dead primary runs, or may run, at another address. Its own finding says what to do."""
+
+
+@dataclass(frozen=True)
 class Recovery:
     """Steps for the findings that have one of these kinds and one of these places."""
 

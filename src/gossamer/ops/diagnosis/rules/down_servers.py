@@ -12,6 +12,7 @@ from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, K
 from gossamer.ops.diagnosis.outages import outage_of
 from gossamer.ops.diagnosis.rule import sample_rule
 from gossamer.ops.diagnosis.rules.availability import CANNOT_WAIT, PAUSED, RUN_DOCTOR_ON_REPLICA
+from gossamer.ops.diagnosis.rules.moved_primaries import with_move
 from gossamer.ops.diagnosis.rules.refusals import REFUSALS
 from gossamer.ops.diagnosis.rules.replica_links import unreachable
 from gossamer.ops.diagnosis.silences import absence, delay
@@ -57,7 +58,7 @@ def silent_server(node: NodeSample, window: Window) -> Finding:
         return paused_server(node)
     if node.state == SLOW and not node.is_hung:
         return slow_server(node, window)
-    return down_server(node, window)
+    return with_move(down_server(node, window), node, window)
 
 
 def paused_server(node: NodeSample) -> Finding:

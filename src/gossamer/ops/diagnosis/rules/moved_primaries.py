@@ -1,4 +1,4 @@
-"""The rule for a primary that is dead at the address which its replicas or Sentinels know, and runs at another.
+"""The finding for a primary that is dead at the address which its replicas or Sentinels know, and runs at another.
 
 Only the replication history proves a move, and a start from an AOF or from no file drops it. Without that proof, a
 promotion or a start could make a second primary, and REPLICAOF could overwrite a replica with another system's data.
@@ -6,7 +6,7 @@ promotion or a start could make a second primary, and REPLICAOF could overwrite 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -17,34 +17,37 @@ from gossamer.ops.diagnosis.finding import CRITICAL, WARNING, Finding, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
 from gossamer.ops.diagnosis.recovery.role_steps import conditional_steps, relink_steps
 from gossamer.ops.diagnosis.recovery.sentinel_steps import readdress_steps
-from gossamer.ops.diagnosis.rule import system_rule
+from gossamer.ops.diagnosis.recovery.situation import Moved
+from gossamer.ops.diagnosis.rules.addresses import ANNOUNCED
 from gossamer.ops.diagnosis.steps import REJOIN, REPAIR, VERIFY, Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, listed
+from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.sampling.samples import DEAD, PRIMARY, NodeSample
 
 LINK_TIMEOUT_S: Final = 60  # the default repl-timeout: a replica can notice a dead host that late
-CONSEQUENCES: Final = (kinds.DOWN, kinds.CUT_OFF, kinds.FAILOVER_BLOCKED)
-HAS_MOVED: Final = "The primary has moved to another address"
+CONSEQUENCES: Final = (kinds.CUT_OFF, kinds.FAILOVER_BLOCKED)
 
 
-@system_rule(rank=505)
-def moved_primaries(system: SystemWindow) -> Iterator[Finding]:
-    if system.kind not in ("replication", "sentinel") or any(map(is_member, system.servers)):
-        return
-    for former in (node for node in system.nodes.values() if node.state == DEAD):
-        replicas = [each for each in system.servers if str(each.status.primary) == former.address]
-        if any(each.status.is_linked for each in replicas):
-            continue
-        if primary := system.primary_of(former):
-            if is_same_server(primary, replicas) and not system.sentinel_views:
-                yield proven_move(system, former, primary, replicas)
-        elif former.role == PRIMARY:
-            candidates = [each for each in other_primaries(system) if may_be_primary_of(each, replicas)]
-            proven = [each for each in candidates if is_same_server(each, replicas)]
-            if len(proven) == 1:
-                yield proven_move(system, former, proven[0], replicas)
-            elif candidates:
-                yield possible_move(system, former, candidates, replicas)
+def with_move(down: Finding, former: NodeSample, window: Window) -> Finding:
+    """The finding for a server that is down, or in its place the one for a primary that has, or may have, moved."""
+    sample = next((each for each in window.latest.systems if each.name == former.system), None)
+    if former.state != DEAD or sample is None or sample.kind not in ("replication", "sentinel"):
+        return down
+    system = SystemWindow(window, sample)
+    replicas = [each for each in system.servers if str(each.status.primary) == former.address]
+    if any(map(is_member, system.servers)) or any(each.status.is_linked for each in replicas):
+        return down
+    if primary := system.primary_of(former):
+        if is_same_server(primary, replicas) and not system.sentinel_views:
+            return proven_move(system, former, primary, replicas)
+    elif former.role == PRIMARY:
+        candidates = [each for each in other_primaries(system) if may_be_primary_of(each, replicas)]
+        proven = [each for each in candidates if is_same_server(each, replicas)]
+        if len(proven) == 1:
+            return proven_move(system, former, proven[0], replicas)
+        if candidates:
+            return possible_move(down, system, former, candidates)
+    return down
 
 
 def other_primaries(system: SystemWindow) -> list[NodeSample]:
@@ -80,41 +83,39 @@ def proven_move(
     steps += (step for each in replicas for step in relink_steps(each, primary))
     return Finding(
         CRITICAL if views else WARNING,
-        kinds.MOVED_PRIMARY,
+        ANNOUNCED,
         Place.of(former),
-        HAS_MOVED,
+        "The primary has moved to another address",
         f"{primary.address} continues the replication history of {listed(each.address for each in replicas)}, "
         f"which still looks for it at {former.address}.",
         since=max(map(unlinked_since, replicas)),
         steps=steps,
         leads_to=CONSEQUENCES,
-        variant="proven",
+        variant="moved-primary",
+        facts=(Moved(),),
     )
 
 
 def possible_move(
-    system: SystemWindow, former: NodeSample, candidates: Sequence[NodeSample], replicas: Sequence[NodeSample]
+    down: Finding, system: SystemWindow, former: NodeSample, candidates: Sequence[NodeSample]
 ) -> Finding:
     addresses = tuple(each.address for each in candidates)
     names = listed(addresses, " or ")
     look = f"Find out whether {names} runs on the data of {former.address}: compare the logs and some keys"
     separate = Condition("separate", f"If {names} belongs to another system", (former.address, *addresses))
-    return Finding(
-        CRITICAL,
-        kinds.MOVED_PRIMARY,
-        Place.of(former),
-        "The primary may have moved to another address",
-        f"{former.problem}, but {names} answers as a primary. No replication ID proves that it has this system's "
-        "data, as after a start from an AOF. If it has, a promotion or a start would make a second primary.",
-        since=max(map(unlinked_since, replicas), default=0.0),
+    return replace(
+        down,
+        text="The primary does not answer, and may have moved to another address",
+        why=f"{down.why} {names} answers as a primary. No replication ID proves that it has this system's data, "
+        "as after a start from an AOF. If it has, a promotion or a start would make a second primary.",
         steps=[
             Step(look, Task("check-address", former.address), phase=VERIFY),
             Step("Run the doctor again without that target", RunDoctor(), phase=VERIFY, condition=separate),
             *confirmed_move_steps(system, former, candidates),
         ],
-        explains=("READONLY",),
-        leads_to=CONSEQUENCES,
-        variant="possible",
+        leads_to=(*down.leads_to, *CONSEQUENCES),
+        variant="possibly-moved",
+        facts=(*down.facts, Moved()),
     )
 
 

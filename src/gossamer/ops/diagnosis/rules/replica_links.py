@@ -210,7 +210,9 @@ def pending_link(system: SystemWindow, node: NodeSample) -> Finding | None:
     uptime_s = node.number("uptime_in_seconds")
     has_just_started = uptime_s is not None and uptime_s < FIRST_CONNECTION_S
     upstream = system.upstream_of(node)
-    if upstream is not None and (is_new or has_just_started or upstream.status.is_syncing):
+    # A replica serves none of its own while it has no link, and they retry only once a second.
+    was_refused = upstream is not None and any(each.status.is_link_down for each in system.recent(upstream))
+    if upstream is not None and (is_new or has_just_started or was_refused):
         return link_finding(
             system, node, NOTICE, kinds.CUT_OFF, NO_LINK, f"It is connecting to {primary}.", steps
         )
