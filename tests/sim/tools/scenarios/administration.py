@@ -180,8 +180,15 @@ class PasswordChange(ConfigSet):
         self.watch(WithPassword(self.world), KEYS)
 
     def placeholders(self):
-        password = self.systems[0].servers[0].call("CONFIG", "GET", "requirepass")
-        return super().placeholders() | {"PASSWORD": "old" if password == [b"requirepass", b"old"] else "new"}
+        def password_of(server):
+            return "old" if server.call("CONFIG", "GET", "requirepass") == [b"requirepass", b"old"] else "new"
+
+        first = self.systems[0].servers[0]
+        primary = self.systems[0].primary() or first
+        return super().placeholders() | {
+            "PASSWORD": password_of(first),
+            "PRIMARY_PASSWORD": password_of(primary),
+        }
 
     def login(self):
         return ["--user", "app", "--password-file", "app-password"]
