@@ -107,7 +107,7 @@ def test_an_abort_is_not_called_a_timeout(kind):
     with replicated(kind, PASSWORD, PASSWORD + MASTERAUTH) as (primary, _):
         ask(primary, "ACL", "SETUSER", "default", "-config")
         output = fails("failover", primary, "--yes", "--wait", "600")
-        assert "has aborted the failover" in output and "600" not in output
+        assert "has aborted the failover" in output and not re.search(r"\b600\b", output)
 
 
 @every_make
@@ -247,3 +247,12 @@ def test_another_server_without_a_password_at_the_sentinels_address_is_not_chang
         with pytest.raises(OtherSystem):  # `restore` relies on this alone, and retries for 45 s
             Connection(reported, tracked(target, system=discover(target)).access)
         assert do(local, "GET key") == b"1" and do(local, "CONFIG GET hz")[1] == b"10"
+
+
+@every_make
+def test_failover_names_the_users_that_the_successor_lacks(kind):
+    with replicated(kind, PASSWORD + MASTERAUTH, PASSWORD + MASTERAUTH) as (primary, replica):
+        ask(primary, "ACL", "SETUSER", "app", "on", ">own", "+get")
+        assert "could not log in: app." in succeeds("failover", primary, "--dry-run")
+        ask(replica, "ACL", "SETUSER", *ask(primary, "ACL", "LIST")[0].split()[1:])
+        assert_fails_over(primary, replica)

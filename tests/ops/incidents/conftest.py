@@ -27,6 +27,8 @@ OWN_LOGINS = {
     "test_a_sentinel_that_was_not_named_learns_of_the_promotion",
     "test_failed_handshakes_and_uncounted_limits_are_named",
     "test_keys_are_read_only_for_a_symptom_and_with_the_right",
+    "test_older_values_are_replaced_only_on_a_primary_without_writes_of_its_own",
+    "test_a_rotated_password_is_kept_on_the_primary_too",
     "test_sentinels_cannot_log_in_to_each_other",
     "test_a_repair_outlasts_a_restart",
     "test_a_replica_without_a_password_gets_that_of_its_primary",

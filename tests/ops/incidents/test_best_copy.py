@@ -21,7 +21,7 @@ from support.tools.data_path import at, do
 from support.tools.incidents import examination, in_step
 from support.tools.made_samples import down, node, sample
 from support.tools.manager import run_tool
-from support.tools.plans import ProcessOperator
+from support.tools.plans import ProcessOperator, with_last_alternatives
 from support.tools.system_incidents import GOSSAMER, QUICK, REDIS, VALKEY, mainly_on, replicated
 
 KEYS = 500
@@ -45,11 +45,15 @@ def plans_at_once(*arguments):
         return examination(arguments)[2]
 
 
+def condition_of(step):
+    return (step["condition"] or {}).get("name")
+
+
 def commands_of(plans):
     """Without those for a primary that has outlived the link to its replica."""
     steps = [step for plan in plans for step in plan["steps"] if step["command"]]
     return [
-        step["command"] for step in steps if (step["condition"] or {}).get("name") != "unreplicated-writes"
+        step["command"] for step in steps if condition_of(step) not in ("newer-aof", "unreplicated-writes")
     ]
 
 
@@ -125,11 +129,58 @@ def test_a_recent_snapshot_of_the_primary_never_replaces_the_later_writes_of_its
     operator = ProcessOperator([primary, replica])
     operator.true_conditions.update(conditions)
     plans = plans_at_once(at(replica))
-    starts = [step["action"] for step in plans[0]["steps"] if (step["action"] or {}).get("name") == "start"]
-    assert [each["replica_of"] for each in starts] == [at(replica)]
+    starts = [step for step in plans[0]["steps"] if (step["action"] or {}).get("name") == "start"]
+    upstreams = {condition_of(step): step["action"]["replica_of"] for step in starts}
+    assert upstreams == {"newer-aof": "", "promoted": at(replica)}
     operator.follow(plans)
     check_keys(primary, replica)
     assert primary.value("GET", "key") == b"2"
+
+
+@pytest.mark.processes
+@mainly_on(REDIS)
+def test_a_primary_whose_aof_is_ahead_of_its_replica_keeps_its_changes_and_deletions(stack, product):
+    primary, replica = replicated(stack, product, 1, ["--appendonly", "yes", "--appendfsync", "always"])
+    fill(primary, replica)
+    do(primary, "ACL SETUSER default -psync -sync", "CLIENT KILL TYPE replica")
+    do(primary, "SET key 2", "DEL {key}0", "SET new 1")
+    kill(primary, replica)
+    operator = ProcessOperator([primary, replica])
+    operator.true_conditions.add("newer-aof")
+    operator.follow(plans_at_once(at(replica)))
+    check_keys(primary, replica)
+    assert replica.value("MGET", "key", "{key}0", "new") == [b"2", None, b"1"]
+
+
+@pytest.mark.processes
+@mainly_on(REDIS)
+@pytest.mark.parametrize("has_written", [False, True])
+def test_older_values_are_replaced_only_on_a_primary_without_writes_of_its_own(
+    stack, product, has_written, monkeypatch, tmp_path
+):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    login = ["--masteruser", "sync", "--masterauth", "old", "--user", "sync", "on", "+@all", ">old"]
+    primary, replica = replicated(stack, product, 1, login)
+    fill(primary, replica)
+    do(primary, "SET key 2", "WAIT 1 60000")
+    kill(primary, replica)
+    primary.arguments[-1] = ">new"
+    primary.start()
+    if has_written:
+        do(primary, "SET key 3")
+
+    def has_repair():
+        plans[:] = examination([at(primary), at(replica)])[2]
+        return any("masterauth" in each for each in commands_of(plans))
+
+    plans = []
+    wait_until(has_repair)
+    assert any("--replace" in each for each in commands_of(plans)) != has_written, plans
+    ProcessOperator([primary, replica], values={"MASTERUSER_PASSWORD": "new"}).follow(
+        with_last_alternatives(plans)
+    )
+    check_keys(primary, replica)
+    assert replica.value("GET", "key") == (b"3" if has_written else b"2")
 
 
 def watched(stack, product, sentinels, *options):
@@ -220,8 +271,10 @@ def test_a_replica_that_awaits_an_older_snapshot_is_detached(stack, product):
     primary.arguments += ["--repl-diskless-sync-delay", "600"]
     primary.start()
     primary.wait_for_info(connected_slaves=1)
-    # The step with this condition comes between the save and the return of the replica.
-    ends_delay = {"no-later-copy": lambda: do(primary, "CONFIG SET repl-diskless-sync-delay 0")}
+    # A step with one of these conditions comes between the save and the return of the replica.
+    ends_delay = dict.fromkeys(
+        ("no-later-copy", "no-writes"), lambda: do(primary, "CONFIG SET repl-diskless-sync-delay 0")
+    )
     ProcessOperator([primary, replica], ends_delay).follow(plans_at_once(at(primary)))
     check_keys(primary, replica)
 

@@ -170,3 +170,25 @@ def test_a_limit_for_file_sizes_on_a_replica_is_named(stack, product):
     plans = examination([at(primary), at(replica)])[2]
     ProcessOperator(by_hand={"raise-file-size-limit": lambda: limit(resource.RLIM_INFINITY)}).follow(plans)
     wait_until(lambda: replica.value("STRLEN", "large") == 3_000_000)
+
+
+@mainly_on(REDIS)
+def test_a_rotated_password_is_kept_on_the_primary_too(stack, product, tmp_path, monkeypatch):
+    primary = with_file(stack, product, tmp_path / "a")
+    replica = with_file(stack, product, tmp_path / "b", primary=primary)
+    wait_until(lambda: is_linked(replica))
+    do(primary, f"CONFIG SET requirepass {PASSWORD}")
+    do(replica, f"CONFIG SET requirepass {PASSWORD}", "CLIENT KILL TYPE master")
+    monkeypatch.setenv("REDISCLI_AUTH", PASSWORD)
+
+    def has_repair():
+        plans[:] = examination([at(primary), at(replica)])[2]
+        return any("SET masterauth" in step["command"] for plan in plans for step in plan["steps"])
+
+    plans = []
+    wait_until(has_repair)
+    ProcessOperator([primary, replica], values={"PRIMARY_PASSWORD": PASSWORD}).follow(plans)
+    for server in (primary, replica):
+        restart(server)
+        assert state_of(server)["requirepass"] == PASSWORD
+    wait_until(lambda: is_linked(replica))

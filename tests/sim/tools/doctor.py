@@ -8,7 +8,7 @@ import shutil
 from sim.tools.model import REPLICATED
 from sim.tools.systems import SERVICE, Cluster, Sentinels
 from sim.tools.world import CONFIG_FILE, HOST
-from support.tools.operator import Operator, shell_words
+from support.tools.operator import UNUSUAL, Operator, shell_words
 
 DENIALS_SHOWN_S = 30  # a denied login is a warning for this long
 ROUNDS = 6
@@ -60,7 +60,9 @@ class DoctorsOperator(Operator):
         kinds, chosen = {each["kind"] for each in findings}, {}
         for plan in document.get("plans", ()):
             for step in plan["steps"]:
-                if kinds.intersection(step["kinds"]):
+                if kinds.intersection(step["kinds"]) and not (
+                    step["is_alternative"] and condition_of(step) in UNUSUAL
+                ):
                     self.ways += step["is_alternative"]
                     is_decided = self.gone and condition_of(step) in GIVING_UP
                     if not step["is_alternative"] or self.ways == self.way or is_decided:

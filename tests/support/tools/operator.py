@@ -8,8 +8,8 @@ import re
 import shlex
 
 SHELL_VARIABLE = re.compile(r"\$\{(\w+):\?\}")
-# The conditions under which the doctor has mistaken which servers belong together, or how to reach them.
-UNUSUAL = {"foreign-primary", "lacks-tls", "primary-moved", "replaced", "separate"}
+# The conditions under which the doctor has mistaken which servers belong together, which is ahead, or their addresses.
+UNUSUAL = {"foreign-primary", "lacks-tls", "newer-aof", "primary-moved", "replaced", "separate"}
 
 
 def shell_words(command, values=None):

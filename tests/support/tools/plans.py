@@ -10,7 +10,7 @@ from unittest import mock
 from gossamer.cli.main import main
 from support.servers import wait_until
 from support.systems.sentinels import read_from
-from support.tools.operator import Operator, shell_words
+from support.tools.operator import UNUSUAL, Operator, shell_words
 from support.tools.restarts import put_on_command_line, started_at
 
 DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
@@ -43,14 +43,24 @@ def run_typed(words):
     return status, output.buffer.getvalue()
 
 
-def chosen_steps(plan):
+def chosen_steps(plan, true_conditions=()):
+    """An alternative with an unusual condition is taken exactly if that holds."""
     by_number = {}
     for step in plan["steps"]:
+        if step["condition"] and step["condition"]["name"] in UNUSUAL and step["is_alternative"]:
+            if step["condition"]["name"] in true_conditions:
+                by_number[step["number"]] = step
+            continue
         if step["is_alternative"]:
             Ways.seen += 1
         if not step["is_alternative"] or Ways.seen == Ways.taken:
             by_number[step["number"]] = step
     return list(by_number.values())
+
+
+def with_last_alternatives(plans):
+    chosen = ({step["number"]: step | {"is_alternative": False} for step in plan["steps"]} for plan in plans)
+    return [{"steps": list(steps.values())} for steps in chosen]
 
 
 def is_running(server):
@@ -75,7 +85,7 @@ class ProcessOperator(Operator):
         self.true_conditions = set()  # of those that do not hold unless a test says so
 
     def follow(self, plans):
-        steps = [step for plan in plans for step in chosen_steps(plan)]
+        steps = [step for plan in plans for step in chosen_steps(plan, self.true_conditions)]
         assert steps, plans
         with tempfile.TemporaryDirectory() as self.directory:
             all(map(self.perform, steps))

@@ -45,6 +45,14 @@ def has_all_writes(source: NodeSample, holder: NodeSample) -> bool:
     return not source.status.is_loading and relation(copy_of(source), copy_of(holder)) == CONTINUES
 
 
+def is_earlier_state(primary: NodeSample, holder: NodeSample) -> bool:
+    """Whether a primary has no writes since its restart, and the holder has all that it had before."""
+    own = copy_of(primary)
+    return bool(own.previous_id) and own.offset <= own.previous_offset <= copy_of(holder).end_in(
+        own.previous_id
+    )
+
+
 def lacks_most_keys(source: NodeSample, holder: NodeSample) -> bool:
     is_known = source.info.known_key_count() is not None and not source.status.is_loading
     return is_known and bool(would_lose(copy_of(source), copy_of(holder)))

@@ -12,15 +12,14 @@ from gossamer.ops.diagnosis import server_log
 from gossamer.ops.diagnosis.groups import clock_text
 from gossamer.ops.diagnosis.key_counts import count, successes
 from gossamer.ops.diagnosis.past_losses import EMPTIED, REPORTED_S, Loss, was_replica
-from gossamer.ops.diagnosis.recovery.loss_steps import has_aof, snapshot_path
+from gossamer.ops.diagnosis.recovery.loss_steps import has_aof, ignored_snapshot_steps, snapshot_path
 from gossamer.ops.diagnosis.server_log import host_facts, matching, quotation
 from gossamer.ops.diagnosis.server_view import Server
-from gossamer.ops.sampling.data_files import DataFiles, FileHead
+from gossamer.ops.sampling.data_files import EMPTY_BASE_BYTES, DataFiles, FileHead
 from gossamer.ops.sampling.local_host import LogLine
 from gossamer.ops.sampling.samples import NodeSample
 
 KEY_MIN_BYTES: Final = 4  # in either format
-EMPTY_BASE_BYTES: Final = 128  # an RDB file without keys is smaller
 START_S: Final = 2.0  # the uptime is counted in whole seconds
 
 
@@ -62,7 +61,7 @@ def ignored_snapshot(server: Server) -> Loss | None:
         started_at,
         is_serious=is_certain and (is_missed or is_new),
         variant="ignored-snapshot",
-        snapshot=snapshot,
+        steps=ignored_snapshot_steps(node, snapshot.written_at),
     )
 
 

@@ -14,12 +14,13 @@ from gossamer.ops.sampling.sentinel_views import sentinel_view
 
 @dataclass(frozen=True)
 class Outage:
-    """The values for the fields of the same names in the finding for a server that is down."""
+    """The parts of the finding for a server that is down."""
 
     since: float
     is_lower_bound: bool
     explains: tuple[str, ...] = ()
     leads_to: tuple[Kind, ...] = ()
+    doubt: str = ""  # a sentence, if the server may have run after `since`
 
 
 def outage_of(node: NodeSample, sample: Sample) -> Outage:
@@ -34,6 +35,7 @@ def outage_of(node: NodeSample, sample: Sample) -> Outage:
             is_lower_bound,
             ("READONLY", "CLUSTERDOWN"),
             (kinds.CUT_OFF, kinds.READONLY, kinds.CLUSTER_DOWN),
+            "The time is when its replicas lost their links; it may have run longer." if unlinked else "",
         )
     return Outage(since, is_lower_bound)
 

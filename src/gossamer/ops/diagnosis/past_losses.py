@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -22,16 +23,16 @@ from gossamer.ops.diagnosis.key_counts import (
 from gossamer.ops.diagnosis.recovery.loss_steps import has_aof
 from gossamer.ops.diagnosis.rules.latency import culprit
 from gossamer.ops.diagnosis.server_view import RECENT_S, Server, command_text, duration
+from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.window import part_of
 from gossamer.ops.sampling.client_list import FLUSHES
-from gossamer.ops.sampling.data_files import FileHead
 from gossamer.ops.sampling.samples import PRIMARY, REPLICA, NodeSample
 from gossamer.ops.sampling.slow_log import slow_commands
 
 FLUSHED: Final = Kind("flushed", "A client has run `FLUSHALL` or `FLUSHDB`.")
 EMPTIED: Final = Kind(
     "came-back-empty",
-    "A restart or a failover has left a shard with far fewer keys, or `appendonly yes` has hidden its snapshot.",
+    "A restart or a failover has left a shard with far fewer keys, or `appendonly` has hidden the file that has them.",
 )
 FALLEN: Final = Kind(
     "keys-fell",
@@ -57,7 +58,7 @@ class Loss:
     commands: tuple[str, ...] = ()  # of FLUSHES
     databases: list[int] = field(default_factory=list)  # that have lost keys, if that is known
     variant: str = ""  # see `Finding.variant`
-    snapshot: FileHead | None = None  # one that has the keys, and that the start has ignored
+    steps: Sequence[Step] = ()  # if it is known which file has the keys
 
 
 def is_flushed_routinely(node: NodeSample, commands: tuple[str, ...]) -> bool:

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from gossamer.config.shared import is_shared
+from gossamer.ops.admin.replication_login import PRIMARY_PASSWORD
 from gossamer.ops.common.commands import Command, cli_command
 from gossamer.ops.diagnosis.actions import USERS, Change, Condition, KeepChanges, RunDoctor
 from gossamer.ops.diagnosis.config_commands import setting_names
@@ -109,7 +110,19 @@ class Keeper:
             return [Changed(each, name, True) for each in self.data_servers.get(system, ()) for name in names]
         if action.subcommand == "failover":
             return [Changed(each, ROLE, True) for each in self.servers_with_configured_roles(system)]
-        return [Changed(action.server, name) for name in self.requested_directives(action)]
+        own_changes = [Changed(action.server, name) for name in self.requested_directives(action)]
+        return own_changes + self.copied_passwords(action)
+
+    def copied_passwords(self, command: Command) -> list[Changed]:
+        """A replica's saved masterauth fails after a restart, unless the primary has saved that password too."""
+        if command.arguments[-2:] != ("masterauth", PRIMARY_PASSWORD):
+            return []
+        primary = self.nodes.get(str(self.node_at(command.server).status.primary))
+        return (
+            [Changed(primary.address, "requirepass")]
+            if primary and successes(primary, ["config|set"])
+            else []
+        )
 
     def servers_with_configured_roles(self, system: str) -> list[str]:
         """Those whose roles a failover changes, unless Sentinels or a cluster would tell them after a restart."""

@@ -16,6 +16,7 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.reader import Reader, Visitor
 
 HEAD_BYTES: Final = 4 << 20  # functions precede the keys
+EMPTY_BASE_BYTES: Final = 128  # an RDB file without keys is smaller
 
 
 class FileHead(NamedTuple):
@@ -36,6 +37,13 @@ class AofFiles(NamedTuple):
 class DataFiles(NamedTuple):
     snapshot: FileHead
     aof: AofFiles
+
+
+class UnusedAof(NamedTuple):
+    """An AOF in the directory of a server with `appendonly no`."""
+
+    changed_at: float
+    snapshot_changed_at: float  # 0 without a snapshot
 
 
 class HeadVisitor(Visitor):
@@ -60,6 +68,26 @@ def data_files(directory: Path, settings: Info) -> DataFiles | None:
         return None
     with suppress(OSError, GossamerError):  # there is no snapshot, or the server replaces its files just now
         return DataFiles(head_of(directory / name), aof_files(directory, settings))
+    return None
+
+
+def unused_aof(directory: Path, settings: Info) -> UnusedAof | None:
+    """None unless the server's AOF is off, and one with data can be read."""
+    name = settings.get("appendfilename") or "appendonly.aof"  # Redis 6 does not report it
+    if settings.get("appendonly") != "no":
+        return None
+    with suppress(OSError, GossamerError):
+        paths = [directory / name]
+        if folder := settings.get("appenddirname"):
+            manifest = Manifest.parse(first_bytes(directory / folder / manifest_name(name))[0])
+            paths = [directory / folder / each.name for each in (manifest.base, *manifest.increments) if each]
+        heads = list(map(head_of, paths))
+        # The single file of Redis 6 has its commands after the base.
+        if any(head.keys != 0 or (not folder and head.size >= EMPTY_BASE_BYTES) for head in heads):
+            snapshot = directory / (settings.get("dbfilename") or "dump.rdb")
+            return UnusedAof(
+                max(head.changed_at for head in heads), snapshot.stat().st_mtime if snapshot.exists() else 0.0
+            )
     return None
 
 

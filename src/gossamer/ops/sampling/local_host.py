@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.targets import Address, parse_address
-from gossamer.ops.sampling.data_files import DataFiles, data_files
+from gossamer.ops.sampling.data_files import DataFiles, UnusedAof, data_files, unused_aof
 from gossamer.ops.sampling.samples import NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 from gossamer.system.kind import IS_WINDOWS
@@ -71,6 +71,7 @@ class HostFacts(NamedTuple):
     process_id: int = 0  # 0 if no process is known
     file_size_limit: int = 0  # in bytes; 0 if it has none
     data_files: DataFiles | None = None
+    unused_aof: UnusedAof | None = None
 
 
 class FileLimit(NamedTuple):
@@ -191,8 +192,12 @@ def connection_holders(node: NodeSample, sockets: list[Socket], without_own: boo
 def facts_of(node: NodeSample, process: Path) -> HostFacts:
     lines = read_log(log_path(node, process))
     running = frozenset(filter(is_running, {line.process_id for line in lines}))
-    files = data_files(process / "cwd", all_settings(node))
-    return process_facts(process, lines)._replace(running_processes=running, data_files=files)
+    directory, settings = process / "cwd", all_settings(node)
+    return process_facts(process, lines)._replace(
+        running_processes=running,
+        data_files=data_files(directory, settings),
+        unused_aof=unused_aof(directory, settings),
+    )
 
 
 def process_facts(process: Path, lines: Sequence[LogLine]) -> HostFacts:

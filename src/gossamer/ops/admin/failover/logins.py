@@ -17,8 +17,10 @@ from gossamer.ops.admin.replication_login import (
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.advice import target_text
-from gossamer.ops.common.client import Refused, unless_denied
+from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.commands import Argument, cli_command, tool_command
+from gossamer.ops.common.console import printable
+from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.common.session import Stop
@@ -58,6 +60,11 @@ def check_logins(
             f"[ERR] {successor} has no password, so it would refuse the logins of the clients of {primary}, and "
             f"admit anyone else. Run {set_both}, and then the same command again."
         )
+    if missing := missing_users(primary, successor):
+        run.session.print_error(
+            f"warning: {successor} lacks users of {primary}, so their clients could not log in: "
+            f"{printable(', '.join(missing))}. Users are not replicated. Create them there, as ACL LIST shows them."
+        )
     if not status_of(successor).is_linked and not quorum_of(successor).has_member_key:
         login = doubtful_login(theirs, settings_if_allowed(primary), run.target.access)
         if login is not None and is_refused(primary.address, login, run.session.connect):
@@ -93,6 +100,16 @@ def check_logins(
                 f"[ERR] {problem}, so the failover would be aborted. {remedy}, and then the same command again."
             )
         run.session.print_error(f"warning: {problem}, so {server} may be unable to follow it. {remedy}.")
+
+
+def missing_users(primary: ConnectedServer, successor: ConnectedServer) -> list[str]:
+    """Empty if we may not list them."""
+    with suppress(Refused):
+        ours, theirs = (
+            set(map(text_of, as_list(each.connection.call("ACL", "USERS")))) for each in (primary, successor)
+        )
+        return sorted(ours - theirs)
+    return []
 
 
 def denies_psync(server: ConnectedServer, user: str) -> bool:

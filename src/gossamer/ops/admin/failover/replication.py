@@ -213,7 +213,7 @@ def refuse_two_primaries(session: Session, opened: OpenSystem, preferred: Addres
     demotion = replicaof_command(session, other.address, kept.address)
     raise Stop(
         f"[ERR] {kept} and {other} are both primaries. To keep {kept}, copy the keys that you need from the other "
-        f"one, which loses its data with {demotion}. Then run the same command again."
+        f"one, which loses its data with {demotion}, and send it CONFIG REWRITE. Then run the same command again."
     )
 
 

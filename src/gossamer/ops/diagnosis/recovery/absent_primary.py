@@ -21,6 +21,7 @@ from gossamer.ops.diagnosis.recovery.promotion import failover_command, promotio
 from gossamer.ops.diagnosis.recovery.quorum_steps import Membership
 from gossamer.ops.diagnosis.recovery.role_steps import (
     VALUES_IN_CONFLICT,
+    conditional_steps,
     copy_files_step,
     failed_start_steps,
     no_answer_condition,
@@ -119,14 +120,15 @@ def replacement_steps(
             Step(f"Wait until {address} is replaced by a failover", AwaitFailover(address), phase=PROMOTE),
             Step("Run the doctor again, also if no failover follows", RunDoctor(), phase=REJOIN),
         ]
-    steps += promotion_steps(situation, primary, replicas)
+    promotion = promotion_steps(situation, primary, replicas)
+    if may_have_outlived_link(situation, primary, best):
+        steps += steps_with_unreplicated_writes(
+            promotion, primary, best, is_saved=bool(possibly_running([primary]))
+        )
+    else:
+        steps += [*promotion, copy_files_step(primary)]
     promoted = Condition("promoted", f"Once {best.address} is the primary", (best.address,))
-    upstream = None if situation.topology == "cluster" else best
-    steps += [
-        copy_files_step(primary),
-        *unreplicated_writes_steps(situation, primary, best),
-        start_step(primary, upstream, condition=promoted),
-    ]
+    steps.append(start_step(primary, None if situation.topology == "cluster" else best, condition=promoted))
     if situation.topology == "sentinel" and not sentinel_failover_command(best, situation.views):
         steps.append(
             Step("Run the doctor again, to tell the Sentinels of the new primary", RunDoctor(), phase=REJOIN)
@@ -134,23 +136,35 @@ def replacement_steps(
     return steps
 
 
-def unreplicated_writes_steps(situation: Situation, primary: NodeSample, successor: NodeSample) -> list[Step]:
-    """Bring back what only the primary's files have, if it may have outlived the link to its successor.
+def may_have_outlived_link(situation: Situation, primary: NodeSample, replica: NodeSample) -> bool:
+    """A replica cannot tell whether its primary has failed, or only its link. A Sentinel or a cluster node may know."""
+    return not 0 < missed_since(primary, situation.sample) <= unlinked_since(replica) + HEARD_WITHIN_S
 
-    A replica cannot tell whether its primary has failed, or only its link. A Sentinel or a cluster node may know.
-    The age of the files does not tell: a snapshot from the last second can lack writes that the replica has.
+
+def steps_with_unreplicated_writes(
+    promotion: Sequence[Step], primary: NodeSample, successor: NodeSample, is_saved: bool
+) -> list[Step]:
+    """The promotion, with the ways to keep what only the primary's files may have.
+
+    An AOF with writes from after the loss of the link has all that the replica has. A snapshot may lack some, however
+    recent it is, so it only supplies missing keys.
     """
-    if 0 < missed_since(primary, situation.sample) <= unlinked_since(successor) + HEARD_WITHIN_S:
-        return []
-    text = f"If {primary.address} took writes after {successor.address} had lost its link"
+    servers = (primary.address, successor.address)
+    writes = f"writes from after {successor.address} lost its link"
+    has_newer_aof = Condition("newer-aof", f"If the AOF of {primary.address} has {writes}", servers)
+    was_replaced = f"If you have promoted {successor.address}, and {primary.address} took {writes}"
     return [
+        *conditional_steps(has_newer_aof, () if is_saved else save_steps(successor), PROMOTE),
+        *promotion,
+        start_step(primary, phase=PROMOTE, condition=has_newer_aof, is_alternative=True),
+        copy_files_step(primary),
         Step(
             f"Add the keys of the copied directory that {successor.address} lacks, even deleted ones",
             restore_command("COPY", successor.address, "--keys", "*", "--ttl", "keep"),
             loses=VALUES_IN_CONFLICT,
             phase=REJOIN,
-            condition=Condition("unreplicated-writes", text, (primary.address, successor.address)),
-        )
+            condition=Condition("unreplicated-writes", was_replaced, servers),
+        ),
     ]
 
 

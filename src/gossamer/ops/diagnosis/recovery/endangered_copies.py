@@ -10,6 +10,7 @@ from gossamer.ops.diagnosis.actions import Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.best_copy import (
     distinct_copies,
     has_restarted_behind,
+    is_earlier_state,
     is_member,
     lacks_most_keys,
     may_have_keys,
@@ -23,6 +24,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
     await_sync_step,
     is_in_cluster,
     lost_keys_condition,
+    overwrite_step,
     relink_steps,
     restore_step,
     save_steps,
@@ -158,7 +160,11 @@ def return_keys_steps(situation: Situation, holder: NodeSample, primary: NodeSam
         return [restore_step(holder, primary, condition=lost_keys_condition(primary))]
     # If the primary accepts writes, it gets the keys before a repair lets the replicas drop them.
     is_hindered = any(each.severity == CRITICAL and each.explains for each in situation.findings_at(primary))
-    return [restore_step(holder, primary, PROMOTE if takes_writes(primary) and not is_hindered else REJOIN)]
+    phase = PROMOTE if takes_writes(primary) and not is_hindered else REJOIN
+    add = restore_step(holder, primary, phase)
+    if add.command and may_have_keys(primary) and is_earlier_state(primary, holder):
+        return [add, overwrite_step(add.command, primary, phase)]
+    return [add]
 
 
 def may_predate_move(situation: Situation, holder: NodeSample, source: NodeSample) -> bool:

@@ -14,7 +14,7 @@ from gossamer.ops.common.commands import (
 from gossamer.ops.common.reports import Info
 from gossamer.ops.diagnosis.actions import USERS, Change, Condition, CopyDirectory, CopySnapshot, Task
 from gossamer.ops.diagnosis.key_counts import count, successes
-from gossamer.ops.diagnosis.recovery.role_steps import VALUES_IN_CONFLICT
+from gossamer.ops.diagnosis.recovery.role_steps import VALUES_IN_CONFLICT, overwrite_step
 from gossamer.ops.diagnosis.steps import PREVENT, REJOIN, SAVE, Step
 from gossamer.ops.sampling.samples import NodeSample
 
@@ -103,15 +103,47 @@ def ignored_snapshot_steps(node: NodeSample, written_at: float) -> list[Step]:
     ]
 
 
+def aof_path(settings: Info) -> str:
+    name = settings.get("appendfilename") or "appendonly.aof"
+    if folder := settings.get("appenddirname"):
+        name = folder if name == "appendonly.aof" else f"{folder}/{name}.manifest"
+    return path_of(settings, name)
+
+
+def ignored_aof_steps(node: NodeSample, settings: Info) -> list[Step]:
+    """Bring back the keys of an AOF that the start has ignored, and only then let the server write a new one."""
+    address, options = node.address, ("--keys", "*", "--ttl", "keep")
+    restore = restore_command(aof_path(settings), address, *options)
+    if not settings.get("appenddirname"):  # the single file of Redis 6 is named by its directory
+        restore = restore_command(path_of(settings, ""), address, *options, "--to", "latest")
+    are_needed = Condition("keys-needed", "Unless the AOF is obsolete", (address,))
+    has_written = count(node, "rdb_changes_since_last_save") or count(node, "rdb_saves")
+    return [
+        Step(f"Copy the data directory of {address}", CopyDirectory(address), phase=SAVE),
+        Step(
+            f"On the host of {address}, add the keys that it lacks",
+            restore,
+            loses=VALUES_IN_CONFLICT,
+            phase=REJOIN,
+            condition=are_needed,
+        ),
+        *([overwrite_step(restore, node)] if node.info.key_count() and not has_written else []),
+        Step(
+            f"Turn the AOF of {address} on again",
+            cli_command(address, "CONFIG", "SET", "appendonly", "yes"),
+            loses="the old AOF, except in the copied directory",
+            phase=PREVENT,
+            condition=are_needed,
+        ),
+    ]
+
+
 def aof_restore_step(
     holder: NodeSample, settings: Info, primary: str, condition: Condition | None = None
 ) -> Step:
-    name = settings.get("appendfilename") or ""
-    if folder := settings.get("appenddirname"):
-        name = folder if name == "appendonly.aof" else f"{folder}/{name}.manifest"
     return Step(
         f"On the host of {holder.address}, restore the flushed keys from its AOF (--dry-run shows a preview)",
-        restore_command(path_of(settings, name), primary, "--undo-flush"),
+        restore_command(aof_path(settings), primary, "--undo-flush"),
         phase=REJOIN,
         condition=condition,
     )

@@ -96,6 +96,19 @@ def restore_step(
     )
 
 
+def overwrite_step(restore: Command, primary: NodeSample, phase: int = REJOIN) -> Step:
+    """The alternative to adding keys, for a primary that was seen to have only an earlier state of their source."""
+    address = primary.address
+    return Step(
+        "Also replace its older values",
+        restore.with_arguments("--replace"),
+        loses="any later write to those keys (the restore saves the values that it replaces)",
+        phase=phase,
+        is_alternative=True,
+        condition=Condition("no-writes", f"If clients have still not written to {address}", (address,)),
+    )
+
+
 def copy_files_step(node: NodeSample, phase: int = REJOIN) -> Step:
     text = f"Copy the data directory of {node.address}, which may have writes that the others lack"
     return Step(text, CopyDirectory(node.address), phase=phase)

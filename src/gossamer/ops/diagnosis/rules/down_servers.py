@@ -108,7 +108,7 @@ def down_server(node: NodeSample, window: Window) -> Finding:
         kinds.DOWN,
         Place.of(node),
         f"{article} {impact.role} does not answer",
-        explanation.why,
+        f"{explanation.why} {outage.doubt}".rstrip(),
         who=explanation.who,
         steps=explanation.steps,
         since=outage.since,

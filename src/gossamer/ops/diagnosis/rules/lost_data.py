@@ -15,6 +15,7 @@ from gossamer.ops.common.reports import Info
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import Condition, Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind, Place
+from gossamer.ops.diagnosis.ignored_aof import ignored_aof
 from gossamer.ops.diagnosis.ignored_snapshots import ignored_snapshot
 from gossamer.ops.diagnosis.key_counts import DELETIONS, KeyCount, evicts_any_key, is_cache, successes
 from gossamer.ops.diagnosis.past_losses import (
@@ -102,8 +103,8 @@ class ShardKeys:
 
     def add_past_losses(self, server: Server, losses: dict[Kind, Loss]) -> None:
         """Add the losses from before the first sample, and keep looking for them while one is serious."""
-        found = (past_flush(server), ignored_snapshot(server), empty_start(server), stale_start(server))
-        for loss in filter(None, found):
+        searches = (past_flush, ignored_snapshot, ignored_aof, empty_start, stale_start)
+        for loss in filter(None, (search(server) for search in searches)):
             if losses.setdefault(loss.kind, loss) is loss and loss.is_serious:
                 until = server.node.at + 2 * max(WINDOW_S, server.elapsed_s)
                 self.looks_back_until = max(self.looks_back_until, until)
@@ -180,9 +181,8 @@ class ShardKeys:
         return self.settings[node.address]
 
     def finding(self, server: Server, loss: Loss) -> Finding:
-        if loss.snapshot is not None:
-            severity, why = WARNING if loss.is_serious else NOTICE, loss.why
-            steps = loss_steps.ignored_snapshot_steps(server.node, loss.snapshot.written_at)
+        if loss.steps:
+            severity, why, steps = WARNING if loss.is_serious else NOTICE, loss.why, loss.steps
         elif loss.is_serious:
             severity, steps = WARNING, list(self.recovery_steps(server, loss))
             why = f"{loss.why} If that was intended, nothing needs to be done."
