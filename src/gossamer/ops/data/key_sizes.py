@@ -35,7 +35,7 @@ FULL_SHARE: Final = 200
 LEAST_BYTES: Final = 64 << 10
 FIRST_SAMPLES: Final = 256
 EXACT_BYTES: Final = 16 * FIRST_SAMPLES  # a smaller key has no more elements than were sampled
-SAMPLES: Final = 100_000  # about 10 ms
+SAMPLES: Final = LARGE_BYTES // 32  # all elements of a key that seems smaller than that; about 25 ms
 MEASURING: Final = (
     b"*5\r\n$6\r\nMEMORY\r\n$5\r\nUSAGE\r\n$%%d\r\n%%b\r\n$7\r\nSAMPLES\r\n$3\r\n%d\r\n" % FIRST_SAMPLES
 )

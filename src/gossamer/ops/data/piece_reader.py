@@ -2,11 +2,17 @@
 
 The key is watched meanwhile (watched_key.py), so the result is a state that it really had. The encodings are the plain
 ones, which every server loads.
+
+No command limits a reply by bytes, and MEMORY USAGE does not bound one: it samples, and counts compressed bytes.
+In a list, sorted set or stream, a run of much larger elements can begin anywhere. So a piece never has more than
+`Pace.unseen` consecutive elements of unknown size. A scan needs no such rule, because hashing spreads those elements.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterator
+from itertools import accumulate
 from typing import Any, Final
 
 from gossamer.base.limits import Limits
@@ -14,6 +20,7 @@ from gossamer.datatypes.stream_ids import ID_MAX, format_id, next_id, parse_id
 from gossamer.datatypes.streams import Stream
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.reports import Info
+from gossamer.ops.data.key_sizes import content_bytes
 from gossamer.ops.data.key_snapshot import SingleCopy
 from gossamer.ops.data.server_info import expiring_hashes, may_have_expiring_sets
 from gossamer.ops.data.stream_state import apply_state, read_state, without_contacts
@@ -37,6 +44,11 @@ GROWTH: Final = 4  # of the number of elements, from piece to piece
 OVERHEAD_BYTES: Final = 128  # the most memory that an element needs besides its content
 TYPICAL_ELEMENTS: Final = 64  # these show the usual size of an element
 CAUTIOUS_ELEMENTS: Final = 16  # in a piece, while much larger elements are still to come
+UNSEEN_BYTES: Final = 64 << 10  # assumed of an unseen element; the free memory has room for four times that
+# The distances between probes. Each finds a run with a few of its elements. They are primes, so that no pattern, such
+# as alternating IDs and payloads, hides between the probes.
+STRIDES: Final = (2039, 509, 127, 31, 13, 5)
+PROBES: Final = 256  # in one request; each may decompress a list's node
 NEVER: Final = -1
 EXPIRED: Final = -2
 
@@ -49,13 +61,16 @@ class HugeElements(NotInPieces):
 class Pace:
     """Chooses the number of elements for each piece, from the sizes of those that were read and of the rest.
 
-    No command returns part of an element, or limits a reply by bytes. So unless `accepts_huge`, this raises
-    HugeElements if a piece could be much larger than `limit_bytes`.
+    No command returns part of an element. So unless `accepts_huge`, this raises HugeElements if `size_bytes`
+    suggests elements that are much larger than `limit_bytes`.
     """
 
     def __init__(self, length: int, size_bytes: int, limit_bytes: int, accepts_huge: bool) -> None:
         self.length, self.size_bytes, self.limit_bytes = length, size_bytes, limit_bytes
         self.accepts_huge = accepts_huge
+        self.piece_bytes = min(PIECE_BYTES, limit_bytes // 2)
+        self.unseen = max(limit_bytes // UNSEEN_BYTES, STRIDES[-1])
+        self.strides = STRIDES[: 1 + sum(stride > self.unseen for stride in STRIDES)]
         self.count = 1  # for the next piece
         self.read, self.read_bytes = 0, 0
         if size_bytes > length * limit_bytes // 2 and not accepts_huge:
@@ -74,8 +89,26 @@ class Pace:
             if not self.accepts_huge:
                 raise HugeElements
             most = CAUTIOUS_ELEMENTS
-        element_bytes = max(size_bytes // max(count, 1), left_bytes // left, 1)
-        self.count = max(1, min(most, min(PIECE_BYTES, self.limit_bytes // 2) // element_bytes))
+        mean_bytes = self.read_bytes // max(self.read, 1)  # a scan's last piece may have had no large element
+        element_bytes = max(size_bytes // max(count, 1), mean_bytes, left_bytes // left, 1)
+        self.count = max(1, min(most, self.piece_bytes // element_bytes))
+
+    def look_ahead(self, measure: Callable[[range], list[int]]) -> None:
+        """End the next piece before a run of larger elements. `measure` gives the sizes of those at some indexes.
+
+        Each probe is the last of `stride` elements, and stands for them.
+        """
+        self.count = min(self.count, self.length - self.read, PROBES * self.strides[-1])
+        for stride in self.strides:
+            if self.count >= stride:
+                sizes = measure(range(self.read + stride - 1, self.read + self.count, stride))
+                if sum(sizes) * stride > self.limit_bytes:
+                    blocks = bisect_right(list(accumulate(sizes)), self.limit_bytes // stride)
+                    # If even the first probe is large, shorter strides find where the run begins.
+                    is_last = stride == self.strides[-1]
+                    self.count = stride * blocks or (
+                        max(self.limit_bytes // sizes[0], 1) if is_last else stride
+                    )
 
 
 class PieceReader:
@@ -137,8 +170,14 @@ class PieceReader:
         return TYPE_STRING
 
     def ranges(self, pace: Pace, command: str, *options: str) -> Iterator[list[bytes]]:
+        def measure(indexes: range) -> list[int]:
+            return list(
+                map(content_bytes, self.key.ask_each(*((command, self.key.key, i, i) for i in indexes)))
+            )
+
         self.output.length(pace.length)
         while pace.read < pace.length:
+            pace.look_ahead(measure)
             if not (items := self.key.ask(command, pace.read, pace.read + pace.count - 1, *options)):
                 raise Changed
             pace.add(len(items) // (1 + len(options)), sum(map(len, items)))
@@ -224,7 +263,8 @@ class PieceReader:
         stream, limits, pace = Stream(), Limits(), self.pace("XLEN")
         start = b"-"
         while pace.read < pace.length:
-            entries: list[Any] = self.key.ask("XRANGE", start, "+", "COUNT", pace.count)
+            # Entries have no indexes, so they cannot be probed.
+            entries: list[Any] = self.key.ask("XRANGE", start, "+", "COUNT", min(pace.count, pace.unseen))
             if not entries:
                 raise Changed
             size_bytes = 0
