@@ -4,11 +4,16 @@ import json
 import random
 import re
 import threading
+import time
+from contextlib import contextmanager
 
 import pytest
 
 from gossamer.ops.common.client import Connection
+from gossamer.ops.data.key_sizes import content_bytes
+from gossamer.ops.data.piece_reader import Pace
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
+from gossamer.ops.restore import busy_keys
 from rdb.content import collect
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
@@ -179,31 +184,80 @@ def test_queues_that_keep_changing_alike_are_equal(pair, monkeypatch):
     assert not dumped(pair[0]) | dumped(pair[1])
 
 
-@pytest.mark.parametrize("is_damaged", [False, True])
-@pytest.mark.parametrize("kind", ["gossamer", pytest.param(PEERS[1], marks=pytest.mark.peers)])
-def test_a_busy_queue_is_compared_with_its_replica_at_one_offset(kind, is_damaged, monkeypatch):
-    with ServerProcess(kind, LOGGING) as primary, ServerProcess(kind, LOGGING) as replica:
-        do(primary, "SELECT 2", ["RPUSH", "large", *ELEMENTS])
+@contextmanager
+def busy_pair(kind, monkeypatch, *writes):
+    """A primary and its writable replica, in whose database 2 `writes` run before each read of the list `large`."""
+    options = [*LOGGING, "--repl-backlog-size", "16384"]
+    with ServerProcess(kind, options) as primary, ServerProcess(kind, options) as replica:
+        do(primary, "SELECT 2", ["RPUSH", "large", *ELEMENTS], ["PEXPIREAT", "large", LATER_MS])
         do(replica, "CONFIG SET replica-read-only no", ["REPLICAOF", "127.0.0.1", primary.port])
         replica.wait_for_info(master_link_status="up")
-        do(replica, "SELECT 2", *["LSET large 200 other"] * is_damaged)
         leave_little_memory(primary, replica)
         turn, begin = threading.Lock(), ReplicaSnapshot.__init__
 
         def change():
-            do(primary, "SELECT 2", "RPOPLPUSH large large", "WAIT 1 60000")
+            do(primary, "SELECT 2", *writes)
+            wanted = int(primary.info("replication")["master_repl_offset"])
+            wait_until(lambda: int(replica.info("replication")["master_repl_offset"]) >= wanted)
 
         def begin_after_a_change(self, *arguments, **options):
             with turn:  # so no two snapshots have the same value
-                do(primary, "SELECT 2", "RPOPLPUSH large large")
-                wanted = int(primary.info("replication")["master_repl_offset"])
-                wait_until(lambda: int(replica.info("replication")["master_repl_offset"]) >= wanted)
+                change()
                 begin(self, *arguments, **options)
 
         on_request(monkeypatch, b"LRANGE", change)
         monkeypatch.setattr(ReplicaSnapshot, "__init__", begin_after_a_change)
-        output = fails("compare", primary, replica, "--rechecks", 1, status=3 if is_damaged else 0)
+        yield primary, replica
+
+
+@pytest.mark.parametrize(
+    ("damage", "what"), [("PING", None), ("LSET large 200 other", "value"), ("PERSIST large", "expiry")]
+)
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param(PEERS[1], marks=pytest.mark.peers)])
+def test_a_busy_queue_is_compared_with_its_replica_at_one_offset(kind, damage, what, monkeypatch):
+    with busy_pair(kind, monkeypatch, "RPOPLPUSH large large") as (primary, replica):
+        do(replica, "SELECT 2", damage)
+        output = fails("compare", primary, replica, "--list", status=3 if what else 0)
+        assert re.findall(r'^(\w+) 2 "large"', output, re.MULTILINE) == [what] * bool(what)
         assert "cannot be compared" not in output and not dumped(primary) | dumped(replica)
+        assert snapshots(replica) == 3
+
+
+@pytest.mark.parametrize("source", ["key", "database"])
+def test_a_queue_that_is_fed_from_elsewhere_is_not_called_different(source, monkeypatch):
+    writes = ["RPUSH other x", "RPOPLPUSH other large"]
+    if source == "database":
+        writes = ["MOVE large 3", "SELECT 3", "RPUSH large x", "MOVE large 2", "SELECT 2", "RPUSH large y"]
+        writes = ["MULTI", *writes, "EXEC"]
+    with busy_pair("gossamer", monkeypatch, *writes) as (primary, replica):
+        output = fails("compare", primary, replica, "--list", "--db", 2, "--keys", "large", status=3)
+        assert 'changing 2 "large"' in output
+
+
+def test_a_time_that_is_renewed_does_not_expire_during_the_replay(monkeypatch):
+    with busy_pair("gossamer", monkeypatch, "RPOPLPUSH large large", "PEXPIRE large 3000") as pair:
+        apply = busy_keys.apply_writes
+
+        def apply_late(*arguments):
+            do(pair[0], "SELECT 2", "PERSIST large")
+            time.sleep(3)
+            return apply(*arguments)
+
+        monkeypatch.setattr(busy_keys, "apply_writes", apply_late)
+        succeeds("compare", *pair, "--rechecks", 1)
+
+
+@pytest.mark.parametrize("kind", ["gossamer", *(pytest.param(p, marks=pytest.mark.peers) for p in PEERS[1:])])
+def test_the_printed_user_compares_a_busy_queue_whatever_the_backlog(kind, monkeypatch):
+    rules = succeeds("acl", "compare").splitlines()[0]
+    password = re.search(r">(\w+)", rules)[1]
+    filler = ["SET", "filler", "x" * 20000]
+    with busy_pair(kind, monkeypatch, "RPOPLPUSH large large", filler, filler, "DEL filler") as pair:
+        for server in pair:
+            do(server, rules)
+        urls = [f"redis://gossamer-compare:{password}@127.0.0.1:{server.port}" for server in pair]
+        assert "cannot be compared" not in succeeds("compare", *urls, "--keys", "large")
+        assert [do(server, "ACL LOG") for server in pair] == [[], []]
 
 
 def test_a_change_of_a_group_is_noticed_although_watch_ignores_it(pair, monkeypatch, tmp_path):
@@ -264,6 +318,52 @@ def test_a_compressed_queue_costs_no_sessions(tmp_path):
         succeeds("backup", "--scan", server, tmp_path)
         succeeds("compare", tmp_path, server)
         assert (dumped(server), do(server, "DBSIZE")) == (set(), 401)
+
+
+def with_a_run(kind):
+    """Elements with a run of much larger ones, which MEMORY USAGE does not reveal."""
+    if kind == "compressed":
+        small = [b"x%d" % index for index in range(3000)]
+        run = [b"%d" % index + b"compressible" * 4000 for index in range(100)]
+        return [["RPUSH", "large", *part] for part in (small * 6, *([each] for each in run), small * 6)]
+    values = [b"%d" % index + b"x" * (50_000 if 3000 <= index < 3080 else 1000) for index in range(8000)]
+    if kind == "alternating":
+        values[3000:3160] = [each for large in values[3000:3080] for each in (large, b"id")]
+    if kind == "stream":
+        return [["XADD", "large", index + 1, "f", each] for index, each in enumerate(values)]
+    if kind == "zset":
+        return [["ZADD", "large", index, each] for index, each in enumerate(values)]
+    return [["RPUSH", "large", each] for each in values]
+
+
+@pytest.mark.parametrize("shape", ["compressed", "list", "alternating", "zset", "stream"])
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param(PEERS[1], marks=pytest.mark.peers)])
+def test_a_run_of_larger_elements_makes_no_large_reply(kind, shape, monkeypatch, tmp_path):
+    with ServerProcess(kind, [*AT_ONCE, "--list-compress-depth", str(int(shape == "compressed"))]) as server:
+        do(server, *(["SET", f"session {i}", each, "PXAT", LATER_MS] for i, each in enumerate(ELEMENTS)))
+        do(server, *with_a_run(shape))
+        wanted = content(server, tmp_path / "replicated.rdb")
+        leave_little_memory(server)
+        sizes, call_each = [], Connection.call_each
+
+        def measured(self, requests):
+            replies = call_each(self, requests)
+            sizes.append(content_bytes(replies))
+            return replies
+
+        monkeypatch.setattr(Connection, "call_each", measured)
+        succeeds("backup", "--scan", server, tmp_path / "store")
+        assert max(sizes) < 1 << 19
+        assert (server.info("stats")["evicted_keys"], snapshots(server)) == ("0", 1)
+        assert content(tmp_path / "store", tmp_path / "scanned.rdb") == wanted
+
+
+def test_a_scan_remembers_the_large_elements_of_earlier_pieces():
+    pace = Pace(100_000, 1 << 20, 1 << 20, False)
+    pace.add(100, 2_000_000)
+    for _ in range(6):
+        pace.add(pace.count, 10 * pace.count)
+    assert pace.count < 100
 
 
 def test_evictions_qualify_the_verdict_and_fail_nothing(pair, monkeypatch, tmp_path):

@@ -207,6 +207,7 @@ class Comparison:
         self.compares_protection = True
         self.suspects = KeyTable()
         self.large: set[Name] = set()  # the keys that had LARGE_BYTES on a live side
+        self.concluded: set[Name] = set()  # suspects whose difference no further reading can refute
         self.clocks = [part.clock for part in (*source.parts, *target.parts) if part.clock]
         self.shift_ms = 0  # how much later a restore made keys expire in the target; negative: in the source
         self.maybe_expired = 0  # differing keys that would count as expired if no restore had shifted them
@@ -330,11 +331,11 @@ class Comparison:
     def recheck(self, rounds: int, after_first: Callable[[], None] = lambda: None) -> None:
         """Reread the suspects up to `rounds` times, and keep only those that differ every time.
 
-        `after_first` may drop suspects, once the first round has shown which of them are changing.
+        `after_first` may drop or conclude suspects, once the first round has shown which of them are changing.
         """
         left = self.sift(False)
         for attempt in range(rounds if self.source.router or self.target.router else 0):
-            if not left:
+            if left <= len(self.concluded):
                 return
             runtime.sleep(FIRST_PAUSE_S * min(2**attempt - 1, 10))
             left = self.sift(True)
@@ -357,6 +358,14 @@ class Comparison:
         if self.verdict(suspect, self.moment_ms()):
             self.suspects.add(name, suspect.record())
 
+    def conclude(self, name: Name, source: Digest, target: Digest) -> None:
+        """For a suspect whose values are known at one replication offset. If they differ, it is not read again."""
+        suspect = Suspect.of_record(self.suspects.pop(name))
+        suspect.source, suspect.target, suspect.is_changing = source, target, False
+        if self.verdict(suspect, self.moment_ms()):
+            self.suspects.add(name, suspect.record())
+            self.concluded.add(name)
+
     def sift(self, reads_again: bool, with_large: bool = True) -> int:
         """Drop the suspects that are equal. Returns how many are left. Without `with_large`, large ones stay unread."""
         left = 0
@@ -372,13 +381,14 @@ class Comparison:
                 large = batch.keys() & slow
                 if reads_again:
                     self.read_again({name: batch[name] for name in batch if name not in large}, *readers)
-                    if large and with_large:
-                        self.read_large_again({name: batch[name] for name in sorted(large)}, *readers)
+                    if with_large and (unsure := sorted(large - self.concluded)):
+                        self.read_large_again({name: batch[name] for name in unsure}, *readers)
                 at_ms, differing = self.moment_ms(), []
                 for name, suspect in batch.items():
                     if (name in large and not with_large) or self.verdict(suspect, at_ms):
                         differing.append((name, suspect.record()))
                     elif reads_again:
+                        self.concluded.discard(name)  # the fields that differed have expired
                         self.settled += 1
                     else:
                         self.expired += suspect.source is None or suspect.target is None
