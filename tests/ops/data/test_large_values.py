@@ -17,7 +17,7 @@ from gossamer.ops.restore import busy_keys
 from rdb.content import collect
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.tools.data_path import AT_ONCE, data, do, fails, open_slot, succeeds
+from support.tools.data_path import AT_ONCE, data, do, fails, move_slot, open_slot, succeeds
 
 pytestmark = pytest.mark.processes
 
@@ -388,3 +388,36 @@ def test_a_key_of_a_moving_slot_is_read_where_it_is(tmp_path):
         leave_little_memory(*cluster.nodes)
         succeeds("compare", tmp_path, cluster.nodes[0])
         assert not dumped(cluster.nodes[0]) | dumped(cluster.nodes[1])
+
+
+@pytest.mark.parametrize("redirection", ["MOVED", "ASK"])
+def test_a_key_that_moves_while_it_is_read_costs_no_snapshot(redirection, monkeypatch, tmp_path):
+    with ClusterOfProcesses(["gossamer"], 2, 0, LOGGING) as cluster:
+        first, last = cluster.nodes
+        do(first, ["RPUSH", "{b}large", *ELEMENTS])
+        wanted = content(first, tmp_path / "replicated.rdb")
+        for node in cluster.nodes:
+            limit = int(node.info("memory")["used_memory"]) + (3 << 19)
+            do(node, f"CONFIG SET maxmemory {limit} maxmemory-policy volatile-lru", "CONFIG RESETSTAT")
+        moves = [lambda: move_slot(cluster) if redirection == "MOVED" else open_slot(cluster, ["{b}large"])]
+        on_request(monkeypatch, b"LRANGE", lambda: moves and moves.pop()())
+        output = succeeds("backup", "--scan", first, tmp_path / "store")
+        assert not moves and "is read whole" not in output and snapshots(first) + snapshots(last) == 0
+        assert content(tmp_path / "store", tmp_path / "scanned.rdb") == wanted
+
+
+@pytest.mark.parametrize("tool", ["backup", "restore"])
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param(PEERS[1], marks=pytest.mark.peers)])
+def test_the_printed_user_scans_idle_and_busy_keys(kind, tool, monkeypatch, tmp_path):
+    rules = succeeds("acl", tool, *["--scan"] * (tool == "backup")).splitlines()[0]
+    with ServerProcess(kind, LOGGING) as server:
+        do(server, rules, *every_type(kind))
+        wanted = content(server, tmp_path / "replicated.rdb")
+        leave_little_memory(server)
+        on_request(monkeypatch, b"LRANGE", lambda: do(server, ["LSET", "large list", 1, "7"]))
+        password = re.search(r">(\w+)", rules)[1]
+        url = f"redis://gossamer-{tool}:{password}@127.0.0.1:{server.port}"
+        copy = tmp_path / ("store" if tool == "backup" else "copy.rdb")
+        succeeds(tool, "--scan", url, copy, *["--ttl", "keep"] * (tool == "restore"))
+        assert (dumped(server), snapshots(server), do(server, "ACL LOG")) == (set(), 2, [])
+        assert content(copy, tmp_path / "scanned.rdb") == wanted

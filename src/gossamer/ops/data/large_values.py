@@ -121,7 +121,7 @@ class LargeValues:
             self.refusals[address] = str(error)
 
     def in_pieces(self, name: Name, size_bytes: int, accepts_huge: bool = False) -> Reading:
-        """Raises NotInPieces."""
+        """Raises NotInPieces and DataError."""
         if self.sizes.node_of(name).is_blind(name):
             raise NotInPieces("the user lacks the permissions that `gossamer acl` prints")
         request, obstacle = Request(*name, ()), NotInPieces()
@@ -135,10 +135,16 @@ class LargeValues:
                 obstacle = Changed()  # without the traceback, which holds the pieces
             except Refused as error:
                 obstacle = NotInPieces(f"the server replies: {error.text}")
-                if not self.router.redirect(request, error.error, address):
-                    if error.is_denial():
-                        break
-                    self.await_node(name)
+                if self.router.redirect(request, error.error, address):
+                    continue
+                # A router for one node follows no redirection. As after a DUMP, its caller checks the layout.
+                if error.code() == "ASK":
+                    return Reading(name, None)
+                if error.code() == "MOVED":
+                    raise DataError(f"{address}: cannot read key {key_text(name[1])}: {error.text}") from None
+                if error.is_denial():
+                    break
+                self.await_node(name)
             except Unreachable as error:
                 obstacle = NotInPieces(f"the connection fails: {error.reason}")
                 self.await_node(name)

@@ -12,7 +12,7 @@ from gossamer.ops.common.client import pairs
 from gossamer.ops.data.watched_key import Changed, NotInPieces, WatchedKey
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, VERSION_WITH_LISTPACKS, VERSION_WITH_SET_LISTPACK
 
-PENDING_AT_ONCE: Final = 4096
+PENDING_AT_ONCE: Final = 512  # the reply is about as large as the smallest piece
 
 # The fields of XINFO STREAM FULL. A group's "pending" has all its entries: ID, consumer, delivery time and count.
 State = dict[str, Any]
