@@ -9,7 +9,15 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from gossamer.cli import backup
-from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, FIND_SENTINELS, SYMPTOMS, access_of, target_of
+from gossamer.cli.connection import (
+    DEFAULT_TARGET,
+    DISCOVERY,
+    FIND_SENTINELS,
+    READ_SNAPSHOT,
+    SYMPTOMS,
+    access_of,
+    target_of,
+)
 from gossamer.cli.options import Arguments, Means, Option, UsageError, flag
 from gossamer.cli.restore import WRITE_COMMANDS, point_in_time
 from gossamer.cli.signals import event_on
@@ -231,7 +239,7 @@ SUBCOMMANDS: Final = (
         json=Json.NONE,
         if_interrupted="",
         needs=f"{DISCOVERY} @read ping select asking client|no-touch command|getkeys cluster|info slowlog|len "
-        f"watch multi exec {SYMPTOMS} subscribe psubscribe ssubscribe &*",
+        f"watch multi exec {READ_SNAPSHOT} {SYMPTOMS} subscribe psubscribe ssubscribe &*",
         details="The page is read-only without --allow-actions. Its password is printed at the start, or taken "
         "from $GOSSAMER_STAT_PASSWORD.",
         failures=failures,

@@ -378,7 +378,7 @@ SUBCOMMANDS: Final = (
         import_keys,
         [*option.IMPORT, option.REPLACE, option.TIMEOUT],
         "10.0.0.1:7000 --from 10.0.0.9:6379 --copy",
-        needs=f"{CHANGES} {SCAN_COMMANDS} {WRITE_COMMANDS} watch multi exec {FIND_SENTINELS}",
+        needs=f"{CHANGES} {SCAN_COMMANDS} {READ_SNAPSHOT} {WRITE_COMMANDS} watch multi exec {FIND_SENTINELS}",
     ),
     declare(
         "backup HOST:PORT DIRECTORY",

@@ -10,9 +10,12 @@ from contextlib import contextmanager
 import pytest
 
 from gossamer.ops.common.client import Connection
+from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_sizes import content_bytes
 from gossamer.ops.data.piece_reader import Pace
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
+from gossamer.ops.data.router import Router
 from gossamer.ops.restore import busy_keys
 from rdb.content import collect
 from support.servers import ServerProcess, wait_until
@@ -416,8 +419,23 @@ def test_the_printed_user_scans_idle_and_busy_keys(kind, tool, monkeypatch, tmp_
         leave_little_memory(server)
         on_request(monkeypatch, b"LRANGE", lambda: do(server, ["LSET", "large list", 1, "7"]))
         password = re.search(r">(\w+)", rules)[1]
-        url = f"redis://gossamer-{tool}:{password}@127.0.0.1:{server.port}"
+        url = f"redis://{rules.split()[2]}:{password}@127.0.0.1:{server.port}"
         copy = tmp_path / ("store" if tool == "backup" else "copy.rdb")
         succeeds(tool, "--scan", url, copy, *["--ttl", "keep"] * (tool == "restore"))
         assert (dumped(server), snapshots(server), do(server, "ACL LOG")) == (set(), 2, [])
         assert content(copy, tmp_path / "scanned.rdb") == wanted
+
+
+@pytest.mark.parametrize("tool", ["browse", "cluster import"])
+def test_the_printed_users_may_take_a_busy_key_from_a_snapshot(pair, tool, monkeypatch):
+    server = pair[0]
+    rules = succeeds("acl", *tool.split(), "--name", "tool").splitlines()[0]
+    do(server, "ACL DELUSER tool", re.findall(r"\([^)]*\)|\S+", rules))
+    leave_little_memory(server)
+    on_request(monkeypatch, b"LRANGE", lambda: do(server, "RPOPLPUSH large large"))
+    access = Access(user="tool", password=re.search(r">(\w+)", rules)[1])
+    with Router(Address("127.0.0.1", server.port), access) as router:
+        entry = KeyReader(router).read_one((0, b"large"))
+    assert (dumped(server), snapshots(server)) == (set(), 1)
+    do(server, "CONFIG SET maxmemory 0", ["RESTORE", "copy", 0, entry.payload()])
+    assert do(server, "LRANGE copy 0 -1") == do(server, "LRANGE large 0 -1")
