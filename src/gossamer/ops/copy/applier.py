@@ -5,7 +5,8 @@ A write is normally sent as it is. Whenever that might give another result than 
 marked stale instead: the target refused it, the connection broke, its keys span slots, its slot is moving, or
 the key had already expired in the target. Writes to stale keys are skipped, and `mirror.py` copies their
 current values. A key that is only doubtful, because it may have expired and been created again, keeps getting its
-writes. Its value is read too, and written at the point of the stream at which it was read.
+writes. Its value is read too, and written at the point of the stream at which it was read. A doubtful
+key that is `assumed` to be right is compared at that point instead, and copied only if it differs.
 
 Invariant: no write is applied to a value that already includes it. A key that was read together with the offset of
 its stream is `ahead` until the stream reaches that offset. Any other copied key is `settling`, and becomes stale again
@@ -48,6 +49,8 @@ RECENT_WRITES_S: Final = 2.0  # they are kept at least this long, because the ta
 # Commands that affect whole databases or slots.
 SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 KEYLESS: Final = SWEEPING | {b"CLUSTER", b"TRIMSLOTS", b"FUNCTION", b"PUBLISH", b"SPUBLISH"}
+# A comparison does not show whether the target has these writes.
+UNCOMPARED: Final = frozenset(b"BLESS TS.CREATERULE TS.DELETERULE XCFGSET XIDMPRECORD".split())
 # Commands that may create a hash or a set, with the position of its key.
 CREATING: Final = dict.fromkeys(b"HSET HMSET HSETNX HSETEX HINCRBY HINCRBYFLOAT SADD SADDEX".split(), 1) | {
     b"SMOVE": 2,
@@ -140,6 +143,8 @@ class Applier:
         )
         self.stale, self.settling = self.forwarder.stale, self.forwarder.settling
         self.ahead = self.forwarder.ahead
+        self.assumed: set[Name] = set()
+        self.trusts_sent = False  # the target has almost certainly got the writes that `skip` is given
         self.forgotten_s = runtime.monotonic()
         self.has_expiring_elements = False  # either side has had fields or members with a TTL
         self.created: set[Name] = set()  # from then on: the hashes and sets that writes may have created
@@ -175,6 +180,12 @@ class Applier:
     def mark_stale(self, names: Iterable[Name]) -> None:
         with self.lock:
             self.stale.update(name for name in names if self.scope.covers(*name))
+
+    def assume_equal(self, names: set[Name]) -> None:
+        """Keep forwarding the writes to keys that may differ, until they are compared."""
+        with self.lock:
+            self.assumed |= names
+            self.forwarder.doubtful.update(names)  # and so are the keys that are computed from them
 
     def pop_stale(self) -> list[Name]:
         with self.lock:
@@ -259,7 +270,7 @@ class Applier:
 
     def is_exact(self) -> bool:
         """Whether every write so far was forwarded, and no key has a later one."""
-        pending = self.stale or self.settling or self.ahead or self.needs_repair
+        pending = self.stale or self.settling or self.ahead or self.assumed or self.needs_repair
         return not (pending or self.forwarder.is_resharding)
 
     def record_import(self, shard: str, name: Name) -> None:
@@ -288,10 +299,16 @@ class Applier:
     def skip(self, units: list[Unit], shard: str, slots: set[int] | None, is_defining: bool) -> None:
         """Like `add`, for writes that an interrupted copy may have applied."""
         self.is_defining, self.is_skipping = is_defining, True
+        stale = self.stale.copy() if self.trusts_sent else None
         try:
             self.forwarder.skip_units(units, shard, slots)
         finally:
             self.is_skipping = False
+        if stale is not None:
+            for db_index, argv in (write for unit in units for write in unit if write[1][0] in UNCOMPARED):
+                stale.update(self.finder.names(db_index, argv))
+            self.assume_equal(names := self.stale - stale)
+            self.stale.difference_update(names)
 
     def adopt_owners(self) -> None:
         """Route by the target's current slots. Nothing may be in flight, or writes could overtake each other."""

@@ -14,8 +14,9 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target
+from gossamer.ops.copy.rewrites import Rewrites
 from gossamer.ops.data.compare import LARGE_BYTES, Comparison, Exempt
-from gossamer.ops.data.dataset import DataError, KeyTally, PrintLine, Scope, loss_lines
+from gossamer.ops.data.dataset import DataError, KeyTally, Name, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
 from gossamer.ops.data.shards import SlotsMoved
@@ -40,6 +41,7 @@ class CopyJob:
     writing: SystemRouter = field(init=False)
     stop: threading.Event = field(init=False)
     survives_full_target: bool = field(init=False, default=False)  # keys that do not fit are only reported
+    rewrites: Rewrites | None = field(init=False, default=None)  # while a switch compares the keys
 
     def __post_init__(self) -> None:
         self.source, self.target = tracked(self.source), tracked(self.target)
@@ -51,6 +53,12 @@ class CopyJob:
 
     def before_repair(self) -> None:
         """Like `before_snapshot`, before the keys that differ are replaced or deleted."""
+
+    def before_overwrite(self, differing: list[tuple[Name, Loss]]) -> None:
+        """Called before the mirror copies keys that it has seen to differ. The names are the target's."""
+        if self.rewrites is not None:
+            for name, what in differing:
+                self.rewrites.add_differing(name, what)
 
     def on_target_failover(self) -> None:
         """Called before the repair that follows a failover or restart of the target. It may end the copy instead."""
@@ -64,11 +72,14 @@ class CopyJob:
                 self.reported.update(losses.counts)
                 self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
 
-    def compare(self, exempt: Exempt = (), defers_large: bool = False) -> Comparison:
+    def compare(
+        self, exempt: Exempt = (), defers_large: bool = False, only: list[Name] | None = None
+    ) -> Comparison:
         """Compare all keys, starting over while slots move or nodes fail. The caller closes the result.
 
-        With `defers_large`, it calls `sift_large_keys` next. A large key that keeps changing is then left to that,
-        because snapshots of both sides would differ anyway.
+        With `defers_large`, it calls `sift_at_offsets` next. A large key that keeps changing is then left to that,
+        because snapshots of both sides would differ anyway. With `only`, nothing is read, and those keys of the target
+        are the suspects.
         """
         deadline_s, scans, deferred_bytes = 0.0, True, LARGE_BYTES if defers_large else 0
         while True:
@@ -79,7 +90,10 @@ class CopyJob:
                     comparison = Comparison(source, target, self.scope, "keep", self.progress)
                     comparison.compares_protection = False  # its loss is noted, and does not fail a copy
                     on_failure.callback(comparison.close)
-                    comparison.scan(exempt)
+                    if only is None:
+                        comparison.scan(exempt)
+                    else:
+                        comparison.suspect(only)
                     on_failure.pop_all()
                     return comparison
             except (DataError, Unreachable) as error:

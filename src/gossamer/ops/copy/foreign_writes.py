@@ -9,7 +9,7 @@ from gossamer.ops.copy.applier import Applier
 from gossamer.ops.copy.change_log import ChangeLog
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.copy_shards import SourceShards
-from gossamer.ops.copy.large_keys import sift_large_keys
+from gossamer.ops.copy.offset_comparison import sift_at_offsets
 from gossamer.ops.data.compare import OTHER_BOOKKEEPING, Comparison
 from gossamer.ops.data.dataset import Name
 from gossamer.rdb.loss import Loss
@@ -27,18 +27,16 @@ def compare_beside(job: CopyJob, applier: Applier) -> Comparison:
 def checked_differences(
     comparison: Comparison, shards: SourceShards, synchronize: Callable[[], None]
 ) -> Iterator[tuple[Name, Loss, bool]]:
-    """Each key that still differs when it is read again, how it differs, and whether the source cannot be the cause.
+    """Each key that still differs at one offset, how it differs, and whether the source cannot be the cause.
 
     `synchronize` returns once the target has the source's writes up to the time of its call.
     """
-    sift_large_keys(comparison, shards, synchronize)
     if not comparison.sift(reads_again=True, with_large=False):
         return
     applier = shards.applier
     flushes = applier.flushes.copy()
     with applier.watching() as watcher:
-        synchronize()
-        comparison.sift(reads_again=True)
+        sift_at_offsets(comparison, shards, synchronize)
         synchronize()
         touched = applier.pop_touched(watcher)
     flushed = applier.flushes.copy() - flushes

@@ -32,8 +32,9 @@ from gossamer.ops.copy.copy_leftovers import adopt_leftovers, own_names_record
 from gossamer.ops.copy.copy_marker import CopyMarker
 from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, ITERATION_S, SourceShards
 from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
-from gossamer.ops.copy.large_keys import sift_large_keys
 from gossamer.ops.copy.mirror import Mirror
+from gossamer.ops.copy.offset_comparison import sift_at_offsets
+from gossamer.ops.copy.rewrites import Rewrites
 from gossamer.ops.copy.source_guard import SourceGuard, SourceLostData, record_of, recorded
 from gossamer.ops.copy.source_pause import PAUSE_MS, TIMEOUT_S, HeldPause, Pause
 from gossamer.ops.data.compare import EXTRA, Comparison
@@ -317,14 +318,16 @@ class LiveCopy(CopyJob):
         self.wait_for_failovers()
         self.print_line(f"comparing {self.source} with {self.target}")
         self.applier.has_new_libraries = True
+        self.rewrites = rewrites = Rewrites()
         with (
             closing(ChangeLog(self.applier.finder.names)) as changes,
             self.applier.logging(changes),
             closing(self.compare(defers_large=True)) as comparison,
             ExitStack() as on_failure,
         ):
-            sift_large_keys(comparison, self.mirror.shards, self.mirror.synchronize)
-            self.repair(comparison, set(), with_large=False)
+            comparison.sift(reads_again=True, with_large=False)
+            sift_at_offsets(comparison, self.mirror.shards, self.mirror.synchronize)
+            self.repair(comparison, set())
             self.compare_changes(comparison, changes)
             on_failure.callback(self.unpause)
             repaired: set[Name] = set()
@@ -339,6 +342,7 @@ class LiveCopy(CopyJob):
                 if attempt and not touched and not self.applier.needs_repair and self.keeps_primaries(paused):
                     if runtime.monotonic() < deadline_s:
                         break
+                comparison.sift(reads_again=True)
                 self.repair(comparison, repaired)
             else:
                 raise DataError(f"not safe to switch: {self.source} keeps changing although it is paused")
@@ -352,7 +356,7 @@ class LiveCopy(CopyJob):
             self.marker.remove()
             self.confirm_switch(paused, deadline_s)
             on_failure.pop_all()
-        verdict = qualified(differences or "equal", evicted_keys)
+        verdict = qualified(differences or rewrites.verdict(), evicted_keys)
         self.print_line(f"compared {number_of(comparison.source_keys, 'key')}: {verdict}")
         return (
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
@@ -377,7 +381,8 @@ class LiveCopy(CopyJob):
         """Compare the keys that change meanwhile for as long as they get fewer, so that few are left for the pause."""
         self.mirror.synchronize()
         self.suspect_changes(comparison, changes)
-        sift_large_keys(comparison, self.mirror.shards, self.mirror.synchronize)  # those that were copied
+        # The large suspects are those that were copied.
+        sift_at_offsets(comparison, self.mirror.shards, self.mirror.synchronize, only_large=True)
         most = math.inf
         while True:
             self.mirror.synchronize()
@@ -434,15 +439,19 @@ class LiveCopy(CopyJob):
             raise DataError(f"not safe to switch: {error}") from None
         self.mirror.synchronize()
 
-    def repair(self, comparison: Comparison, repaired: set[Name], with_large: bool = True) -> None:
-        """Recheck the keys that may differ, and copy the differing ones again.
+    def repair(self, comparison: Comparison, repaired: set[Name]) -> None:
+        """Copy again the keys that differed when they were last read, unless they are among those `repaired`.
 
         Keys that exist only in the target are not deleted: another client wrote them.
         """
-        comparison.sift(reads_again=True, with_large=with_large)
-        names = {name for name, what in comparison.differing_keys() if what != EXTRA} - repaired
-        repaired |= names
-        self.applier.mark_stale(map(self.scope.in_source, names))
+        found = [
+            (name, what)
+            for name, what in comparison.differing_keys()
+            if what != EXTRA and name not in repaired
+        ]
+        self.before_overwrite(found)
+        repaired.update(name for name, _ in found)
+        self.applier.mark_stale(self.scope.in_source(name) for name, _ in found)
 
     def pause_replicas(self, on_failure: ExitStack) -> None:
         """Pause the source's replicas too, so that a failover does not end the pause.

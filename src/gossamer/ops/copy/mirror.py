@@ -20,15 +20,18 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.common import runtime
 from gossamer.ops.common.discovery import covered_slots
 from gossamer.ops.common.inquiries import info_of
+from gossamer.ops.common.memory_sizes import free_bytes
 from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.change_log import ChangeLog
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, slot_ranges
 from gossamer.ops.copy.copy_shards import ReadKeys, ShardCopy, SourceChanged, SourceShards
 from gossamer.ops.copy.counter_checks import CounterChecks
+from gossamer.ops.copy.offset_comparison import sift_at_offsets
 from gossamer.ops.copy.offset_reader import OffsetReader
 from gossamer.ops.data.dataset import KeyTally, Name, key_text, label, library_name
 from gossamer.ops.data.destination import EVICTED, InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_sizes import KeySizes
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.large_values import Reading
 from gossamer.ops.data.router import Request, Router
@@ -62,10 +65,23 @@ def hex_names(names: Iterable[bytes]) -> list[str]:
     return sorted(name.hex() for name in names)
 
 
+def is_large(reading: Reading) -> bool:
+    return reading.entry is not None and len(reading.entry.value) >= LARGE_BYTES
+
+
 def is_plain(reading: Reading) -> bool:
     """Whether one ordinary RESTORE can write the value."""
-    entry = reading.entry
-    return entry is None or (entry.value_type != TYPE_MODULE_2 and len(entry.value) < LARGE_BYTES)
+    return reading.entry is None or (reading.entry.value_type != TYPE_MODULE_2 and not is_large(reading))
+
+
+def needs_room_of_old_value(target: Router, entry: Entry) -> bool:
+    """Whether a node has no room for a large request until the key's old value is deleted."""
+    sizes, name = KeySizes(target), (entry.db_index, entry.key)
+    info, request_bytes = sizes.node_of(name).info, len(entry.value) * 5 // 4  # as an allocator may round it
+    if (free := free_bytes(info)) is None or free >= 2 * request_bytes:  # a buffer may be copied as it grows
+        return False
+    # A node that would refuse the new value in any case keeps the old one.
+    return info.get("maxmemory_policy") != "noeviction" or request_bytes <= free + sizes.of([name])[0]
 
 
 def write_of(reading: Reading) -> Unit:
@@ -122,11 +138,13 @@ class Mirror:
                     self.observe_resharding()
                     reached, doubts = self.current(), self.applier.pop_doubts()
                     created, self.applier.created = self.applier.created, set()
+                    assumed = self.applier.assumed.copy()
                     break
         doubts.keys += self.lacking_ttl(created)
-        unchecked = self.key_checks.insert([(name, None) for name in doubts.counters])
+        unchecked = self.key_checks.insert([(name, None) for name in doubts.counters if name not in assumed])
         unchecked |= self.field_checks.insert(doubts.fields)
-        self.rewrite_doubtful(sorted(unchecked.union(doubts.keys)))
+        large = self.rewrite_doubtful(sorted(unchecked.union(doubts.keys) - assumed))
+        self.compare_doubtful(assumed | large)
         self.settle()  # so that a key which differs is copied before this checkpoint counts
         self.copy_with_linked(self.applier.pop_stale())
         self.settle()
@@ -147,7 +165,10 @@ class Mirror:
                 raise SourceChanged
 
     def repair(self) -> None:
-        """Copy the keys that differ, and those modified during the comparison: they may be equal by chance."""
+        """Copy the keys that differ, and those modified during the comparison: they may be equal by chance.
+
+        Large ones are compared at one offset first.
+        """
         self.job.before_repair()
         with self.applier.lock:
             reasons, self.shards.is_verified = self.applier.pop_repair_reasons(), False
@@ -159,12 +180,14 @@ class Mirror:
                 with self.applier.logging(changes):
                     comparison = self.job.compare(self.applier.pop_overwritten(changes))
                 with closing(comparison):
+                    large = set(map(self.scope.in_source, comparison.slow_keys()))
                     differing = comparison.differing_keys()
                     while batch := list(islice(differing, REPAIRED_AT_ONCE)):
                         names.add_all((self.scope.in_source(name), None) for name, _ in batch)
                 changes.add_modified_to(names)
             for records in names.batches(REPAIRED_AT_ONCE):
-                self.applier.mark_stale(records)
+                self.applier.assume_equal(records.keys() & large)
+                self.applier.mark_stale(records.keys() - large)
                 self.copy_with_linked(self.applier.pop_stale())
                 self.settle()
 
@@ -285,6 +308,8 @@ class Mirror:
                 entry.db_index = self.scope.target_db(reading.name[0])
                 if not entry.is_protected and not self.reader.lacks_protection:
                     unprotected.append((entry.db_index, entry.key))
+        self.note_copied(names)
+        self.make_room([reading.entry for reading in readings if reading.entry and is_large(reading)])
         writer.add_all([reading.entry for reading in readings if reading.entry is not None])
         writer.flush()
         self.clear_protection(unprotected, writer.tally)
@@ -293,6 +318,19 @@ class Mirror:
         for (copy, offset), group in self.by_offset(readings, copies).items():
             copy.add_read_keys(ReadKeys(offset, [each.name for each in group], []))
         return linked
+
+    def note_copied(self, names: Iterable[Name]) -> None:
+        if (rewrites := self.job.rewrites) is not None:
+            rewrites.add_copied((self.scope.target_db(db_index), key) for db_index, key in names)
+
+    def make_room(self, large: list[Entry]) -> None:
+        """Delete the old values that leave no room for the new ones. If the copy ends now, a repair is due."""
+        if names := [
+            (each.db_index, each.key) for each in large if needs_room_of_old_value(self.writing, each)
+        ]:
+            self.shards.is_verified = False
+            self.applier.recorder.record()
+            delete_keys(self.writing, names)
 
     def worth_keeping(self, refused: list[Entry]) -> set[Name]:
         """A full target keeps the older value of a key, unless that takes the room for a much smaller new one."""
@@ -326,14 +364,18 @@ class Mirror:
             found += compress(expiring, are_persistent(self.writing, in_target))
         return found
 
-    def rewrite_doubtful(self, names: list[Name]) -> None:
-        """Insert the values of keys into their streams. A key for which that is impossible becomes stale."""
+    def rewrite_doubtful(self, names: list[Name]) -> set[Name]:
+        """Insert the values of keys into their streams. A key for which that is impossible becomes stale.
+
+        Returns the large keys, which it leaves as they are.
+        """
         left, waiting_bytes = iter(names), 0
+        large: set[Name] = set()
         while batch := list(islice(left, self.reader.batch_keys)):
             with self.applier.lock:
-                readings = [
-                    each for each in self.reader.read(batch, self.shards.infos, KeyTally()) if is_plain(each)
-                ]
+                readings = self.reader.read(batch, self.shards.infos, KeyTally())
+                large.update(each.name for each in readings if is_large(each))
+                readings = list(filter(is_plain, readings))
                 inserted: set[Name] = set()
                 for (copy, offset), group in self.by_offset(readings, self.shards.confirm_source()).items():
                     copy.add_read_keys(
@@ -341,11 +383,31 @@ class Mirror:
                     )
                     inserted.update(each.name for each in group)
                 self.applier.flush()
-                self.applier.mark_stale(name for name in batch if name not in inserted)
+                self.note_copied(inserted)
+                self.applier.mark_stale(set(batch) - inserted - large)
             waiting_bytes += sum(len(each.entry.value) for each in readings if each.entry)
             if waiting_bytes > WAITING_BYTES:
                 self.settle()
                 waiting_bytes = 0
+        return large
+
+    def compare_doubtful(self, names: set[Name]) -> None:
+        """Mark those keys stale that differ at one offset."""
+        scope, applier = self.scope, self.applier
+        with applier.lock:
+            suspects = [
+                (scope.target_db(db), key) for db, key in names - applier.stale if scope.covers(db, key)
+            ]
+        if suspects:
+            with closing(self.job.compare(only=suspects)) as comparison:
+                sift_at_offsets(comparison, self.shards, applier.recorder.check)
+                differing = list(comparison.differing_keys())
+            self.job.before_overwrite(
+                [each for each in differing if scope.in_source(each[0]) not in applier.stale]
+            )
+            applier.mark_stale(scope.in_source(name) for name, _ in differing)
+        with applier.lock:
+            applier.assumed -= names
 
     def clear_protection(self, names: list[Name], tally: KeyTally) -> None:
         """A key keeps its protection from eviction when its value is replaced."""

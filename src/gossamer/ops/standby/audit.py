@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
-from functools import partial
-from itertools import groupby, islice
+from itertools import islice
 from typing import Final, NamedTuple
 
-from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.foreign_writes import checked_differences, compare_beside
 from gossamer.ops.data.compare import EXTRA, MISSING
 from gossamer.ops.data.dataset import Name, PrintLine, label, loss_lines
 from gossamer.ops.data.partitions import KeyLog
-from gossamer.ops.data.removed_keys import save_removed, write_live_keys
-from gossamer.ops.standby.copying import StandbyCopy
+from gossamer.ops.standby.copying import StandbyCopy, is_worth_saving, log_names
 from gossamer.ops.standby.pair import Pair
 from gossamer.rdb.loss import Loss
 from gossamer.rdb.transfer.conversion import Losses
@@ -30,12 +27,6 @@ def comparing_job(pair: Pair, print_line: PrintLine) -> CopyJob:
     job = CopyJob(pair.active.target, pair.standby.target, Progress(), print_line)
     job.reading, job.writing = pair.active.new_router(), pair.standby.new_router()
     return job
-
-
-def log_names(log: KeyLog, names: list[Name]) -> None:
-    for db_index, group in groupby(sorted(names), lambda name: name[0]):
-        keys = [key for _, key in group]
-        log.append_keys(db_index, keys, [-1] * len(keys))
 
 
 def in_batches(items: Iterator[tuple[Name, Loss, bool]]) -> Iterator[list[tuple[Name, Loss, bool]]]:
@@ -65,12 +56,18 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> Audit | None:
     repairs, found, has_extra_keys = copy.mirror.repairs, Losses(), False
     with (
         closing(compare_beside(job, copy.applier)) as comparison,
-        closing(KeyLog()) as foreign,
+        closing(KeyLog()) as endangered,
         closing(KeyLog()) as differing,
     ):
         for batch in in_batches(checked_differences(comparison, copy.shards, copy.wait_for_checkpoint)):
             log_names(differing, [name for name, _, _ in batch])
-            log_names(foreign, [name for name, what, is_foreign in batch if is_foreign and what != MISSING])
+            if (
+                rewrites := copy.rewrites
+            ) is not None:  # a key may have differed only while it was being copied
+                batch = [each for each in batch if each[2] or each[0] not in rewrites]
+                for name, what, _ in batch:
+                    rewrites.add_differing(name, what)
+            log_names(endangered, [name for name, what, _ in batch if is_worth_saving(what)])
             for name, what, is_foreign in batch:
                 if is_foreign:
                     has_extra_keys |= what == EXTRA
@@ -78,10 +75,8 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> Audit | None:
         if copy.mirror.repairs != repairs:
             return None
         # A write that the copy has lost explains an old value, but no key that only the standby has.
-        if foreign.count and (has_extra_keys or copy.is_switching or copy.findings.needs_audit):
-            reason = f"{number_of(foreign.count, 'key')} of {copy.target} will be replaced or deleted"
-            write = partial(write_live_keys, job.writing, foreign, copy.print_line)
-            save_removed(copy.options.removed_directory, reason, write, copy.print_line, foreign.count == 1)
+        if has_extra_keys or copy.is_switching or copy.findings.needs_audit:
+            copy.save_keys(job.writing, endangered)
         for names in differing.batches(BATCH_KEYS):
             copy.applier.mark_stale(names)
             copy.wait_for_checkpoint()

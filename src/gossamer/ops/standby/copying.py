@@ -9,11 +9,13 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from itertools import chain
+from functools import partial
+from itertools import chain, groupby
 from typing import Final
 
 from gossamer.base.copies import Copy
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.discovery import SLOTS, Connect, Shard
 from gossamer.ops.common.inquiries import info_of
@@ -25,9 +27,11 @@ from gossamer.ops.copy.copy_job import CopyJob
 from gossamer.ops.copy.copy_shards import DISCOVERY_PERIOD_S, SourceShards
 from gossamer.ops.copy.mirror import Mirror
 from gossamer.ops.copy.source_guard import ShardPosition, SourceGuard, SourceLostData, endangered, recorded
-from gossamer.ops.data.dataset import DataError, KeyTally, in_order, loss_lines
+from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
+from gossamer.ops.data.dataset import DataError, KeyTally, Name, in_order, loss_lines
 from gossamer.ops.data.destination import EVICTED
-from gossamer.ops.data.removed_keys import NOWHERE, default_directory
+from gossamer.ops.data.partitions import KeyLog
+from gossamer.ops.data.removed_keys import NOWHERE, default_directory, save_removed, write_live_keys
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.restore.options import BackupRestoreOptions
 from gossamer.ops.standby.definitions import kept_as
@@ -48,6 +52,7 @@ from gossamer.ops.standby.remedies import ALLOW_LOSS, Remedies, WithRemedies, pr
 from gossamer.ops.standby.site import Site, StandbyChanged, Superseded
 from gossamer.ops.standby.stamps import Stamps
 from gossamer.ops.standby.stored_losses import CACHE_EVICTED, decode_losses
+from gossamer.rdb.loss import Loss
 
 ROUND_S: Final = 0.1  # the pause between two checkpoints
 HEARTBEAT_S: Final = 0.5
@@ -55,6 +60,17 @@ QUIET_HEARTBEAT_S: Final = 1.4  # at least this long between two that have no ne
 IDLE_ROUND_S: Final = 1.0  # between two checks that an idle site has had no writes
 IDLE_DISCOVERY_S: Final = 10.0  # between two whole rounds meanwhile
 ENDING_S: Final = 1.0
+
+
+def log_names(log: KeyLog, names: list[Name]) -> None:
+    for db_index, group in groupby(sorted(names), lambda name: name[0]):
+        keys = [key for _, key in group]
+        log.append_keys(db_index, keys, [-1] * len(keys))
+
+
+def is_worth_saving(what: Loss) -> bool:
+    """Whether the standby may have data in a key that differs so."""
+    return what not in (MISSING, OTHER_BOOKKEEPING)
 
 
 class Ended(Exception):
@@ -185,6 +201,8 @@ class StandbyCopy(CopyJob):
         guard.check_stored(stored.histories)
         self.save_evicted_keys(stored.switch_evicted)
         if stored.checkpoint is not None:
+            # A switchover interrupts a working copy. After a crash or a failover, its last writes are often missing.
+            self.applier.trusts_sent = self.is_switching and stored.sent is not None
             self.mirror.resume(stored.checkpoint, stored.sent)
         elif standby.key_count():
             self.applier.request_repair("the standby has keys, but no checkpoint")
@@ -319,6 +337,19 @@ class StandbyCopy(CopyJob):
 
     def before_repair(self) -> None:
         self.before_snapshot()
+
+    def before_overwrite(self, differing: list[tuple[Name, Loss]]) -> None:
+        super().before_overwrite(differing)
+        if self.rewrites is not None:
+            with closing(KeyLog()) as keys:
+                log_names(keys, [name for name, what in differing if is_worth_saving(what)])
+                self.save_keys(self.writing, keys)
+
+    def save_keys(self, standby: SystemRouter, keys: KeyLog) -> None:
+        if keys.count:
+            reason = f"{number_of(keys.count, 'key')} of {self.target} will be replaced or deleted"
+            write = partial(write_live_keys, standby, keys, self.print_line)
+            save_removed(self.options.removed_directory, reason, write, self.print_line, keys.count == 1)
 
     def on_target_failover(self) -> None:
         raise StandbyChanged(f"{self.target} has failed over or restarted")

@@ -15,7 +15,8 @@ from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
-from gossamer.ops.standby.audit import comparing_job, in_batches, log_names
+from gossamer.ops.standby.audit import comparing_job, in_batches
+from gossamer.ops.standby.copying import log_names
 from gossamer.ops.standby.durability import await_watchers, make_durable
 from gossamer.ops.standby.marks import needs_mark
 from gossamer.ops.standby.pair import (

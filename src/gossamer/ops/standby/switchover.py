@@ -30,6 +30,7 @@ from gossamer.ops.common.replication import ReplicationStatus
 from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.copy_checkpoint import Checkpoint, Position, Stream
+from gossamer.ops.copy.rewrites import Rewrites
 from gossamer.ops.copy.source_guard import ShardPosition, ranges_of, record_of
 from gossamer.ops.data.dataset import DataError, PrintLine
 from gossamer.ops.data.evictions import qualified
@@ -37,7 +38,7 @@ from gossamer.ops.data.replica_snapshot import next_line, send_options
 from gossamer.ops.data.router import Request, RouterLink
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.restore.options import BackupRestoreOptions
-from gossamer.ops.standby.audit import audit
+from gossamer.ops.standby.audit import BY_SITE, audit
 from gossamer.ops.standby.backlogs import enlarged_backlogs
 from gossamer.ops.standby.copying import ROUND_S, StandbyCopy
 from gossamer.ops.standby.definitions import remaining_losses
@@ -166,6 +167,7 @@ class Switchover:
         self.evicted: dict[str, int] = {}  # by the new site, up to the checkpoint of step 4
         self.evicted_keys = 0  # by both sites, during the comparison
         copy.is_switching = True
+        copy.rewrites = self.rewrites = Rewrites()
 
     def run(self) -> Switched:
         self.copy.start()
@@ -203,8 +205,9 @@ class Switchover:
         auditing = GrowingPool().submit(audit, self.copy)
         while not runtime.wait_for_futures([auditing], ROUND_S):
             self.copy.advance()
-        count, differences, self.evicted_keys = auditing.result()
-        verdict = qualified(f"repaired {differences}" if differences else "equal", self.evicted_keys)
+        count, _, self.evicted_keys = auditing.result()
+        self.copy.rewrites = None
+        verdict = qualified(self.rewrites.verdict(BY_SITE), self.evicted_keys)
         self.print_line(f"compared {number_of(count, 'key')}: {verdict}")
         copy = self.copy
         if missing := remaining_losses(
