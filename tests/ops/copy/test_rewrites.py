@@ -147,3 +147,23 @@ def test_a_large_key_is_replaced_in_a_target_without_room_for_two_values(policy)
             eventually(lambda: do(target, "GETRANGE large 0 6") == value[:7])
         assert int(target.info("stats")["evicted_keys"]) == 0
         assert target.value("MGET", "large", "bystander") == [value, b"1"]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_switchover_copies_a_list_that_a_busy_one_feeds_only_if_it_differs(world, busy, is_damaged):
+    source, target = busy.source, busy.target
+    source.value("RPUSH", "done", *source.value("LRANGE", "busy", 0, -1))
+    busy.follow("standby run")
+
+    def move():
+        source.call("LMOVE", "busy", "done", "RIGHT", "RIGHT")
+        world.later(0.02, move)
+
+    move()
+    world.sleep(0.35)
+    if is_damaged:
+        do(Node(target), ADMIT, "LSET done 1 foreign")
+    text = busy.switch_over()
+    assert ("repaired keys with a different value: done" if is_damaged else "2 keys: equal") in text
+    assert busy.are_equal() and source.value("LRANGE", "done", 0, -1) == target.value("LRANGE", "done", 0, -1)
+    assert is_damaged or b"RESTORE" not in b"".join(busy.requests)

@@ -144,6 +144,7 @@ class Applier:
         self.stale, self.settling = self.forwarder.stale, self.forwarder.settling
         self.ahead = self.forwarder.ahead
         self.assumed: set[Name] = set()
+        self.seen_equal: set[Name] = set()  # by the last comparison of doubtful keys
         self.trusts_sent = False  # the target has almost certainly got the writes that `skip` is given
         self.forgotten_s = runtime.monotonic()
         self.has_expiring_elements = False  # either side has had fields or members with a TTL
@@ -187,6 +188,14 @@ class Applier:
             self.assumed |= names
             self.forwarder.doubtful.update(names)  # and so are the keys that are computed from them
 
+    def end_comparison(self, names: set[Name], differing: set[Name]) -> None:
+        """Take the result of a comparison of doubtful keys."""
+        with self.lock:
+            self.mark_stale(differing)
+            self.forwarder.early_expiry.checked.extend(differing)  # other keys may be computed from them
+            self.assumed -= names
+            self.seen_equal = names - self.stale
+
     def pop_stale(self) -> list[Name]:
         with self.lock:
             names = self.stale.copy()
@@ -194,10 +203,16 @@ class Applier:
             return self.hold(names)
 
     def pop_doubts(self) -> Doubts:
-        """The streams have caught up since the last call."""
+        """The streams have caught up since the last call.
+
+        A key that was computed from the last doubts becomes stale, or `assumed` if it was just seen equal.
+        """
         with self.lock:
             expiry = self.forwarder.early_expiry
+            equal, self.seen_equal = self.seen_equal - self.stale, set()
             doubts = expiry.pop_doubts(self.stale)
+            self.assumed |= equal & self.stale
+            self.stale.difference_update(equal)
             if runtime.monotonic() - self.forgotten_s >= RECENT_WRITES_S:
                 self.forgotten_s = runtime.monotonic()
                 expiry.forget_earlier()

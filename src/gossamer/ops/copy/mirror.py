@@ -398,6 +398,7 @@ class Mirror:
             suspects = [
                 (scope.target_db(db), key) for db, key in names - applier.stale if scope.covers(db, key)
             ]
+        differing: list[tuple[Name, Loss]] = []
         if suspects:
             with closing(self.job.compare(only=suspects)) as comparison:
                 sift_at_offsets(comparison, self.shards, applier.recorder.check)
@@ -405,9 +406,7 @@ class Mirror:
             self.job.before_overwrite(
                 [each for each in differing if scope.in_source(each[0]) not in applier.stale]
             )
-            applier.mark_stale(scope.in_source(name) for name, _ in differing)
-        with applier.lock:
-            applier.assumed -= names
+        applier.end_comparison(names, {scope.in_source(name) for name, _ in differing})
 
     def clear_protection(self, names: list[Name], tally: KeyTally) -> None:
         """A key keeps its protection from eviction when its value is replaced."""
