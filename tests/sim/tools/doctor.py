@@ -103,7 +103,22 @@ class DoctorsOperator(Operator):
         if step["loses"] and "two-primaries" in step["kinds"] and " REPLICAOF " in step["command"]:
             for model in self.scenario.models:
                 model.allow_loss(REPLICATED, self.world.now() + 1)  # two histories cannot be merged
+        if condition_of(step) == "primary-moved" and (step["action"] or {}).get("task") == "read-manual":
+            return self.follow_new_address(*step["condition"]["servers"])
         return super().perform(step)
+
+    def follow_new_address(self, former, primary, *_):
+        """As the manual says. No simulated server moves, but an interrupted failover may have promoted this one."""
+        port = str(self.server_at(former).port)
+        for replica in self.system.servers:
+            if replica.info().get("master_port") == port:
+                for request in (
+                    ["SAVE"],
+                    ["REPLICAOF", HOST, self.server_at(primary).port],
+                    ["CONFIG", "REWRITE"],
+                ):
+                    replica.call(*request)
+        return True
 
     def type(self, command):
         if self.has_restored_later_copy(command) and self.step["condition"]:

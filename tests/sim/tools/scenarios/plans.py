@@ -38,6 +38,26 @@ class DeadPrimary(Scenario):
         self.injector.fault_kill(primary)
 
 
+class ReturnedPrimary(DeadPrimary):
+    """Its host starts it again after a replica has replaced it."""
+
+    name = "doctor-returned-primary"
+    victims = ("s0",)
+    server_faults = ("freeze", "isolate")
+
+    def build(self):
+        super().build()
+        primary, successor, other = self.systems[0].servers
+        primary.kill()
+        self.world.sleep(0.5)
+        self.world.succeed(
+            f"failover {successor},{other} --force --to {successor} --yes {' '.join(self.login())}"
+        )
+
+    def break_system(self, primary, *_):
+        primary.start()
+
+
 class BlockedSentinels(DeadPrimary):
     name = "doctor-no-sentinel-quorum"
     victims = ("s1", "s2", "sw0")
@@ -98,7 +118,7 @@ MUTANTS = [
     Mutant(
         "a server that comes back as a second primary is overlooked",
         edit(roles, "takes_writes", "node.role == PRIMARY", "False"),
-        Case("doctor-dead-primary", ("crash:s1@s1 after CONFIG REWRITE#1",)),
+        Case("doctor-returned-primary", ()),
         "unhealthy",
     ),
 ]

@@ -126,7 +126,7 @@ def confirmed_move_steps(
     primary, views = candidates[0], system.sentinel_views
     where = primary.address if len(candidates) == 1 else "one of them"
     servers = (former.address, *(each.address for each in candidates))
-    moved = Condition("primary-moved", f"If {former.address} has moved to {where}", servers)
+    moved = Condition("primary-moved", f"If {where} has taken the place of {former.address}", servers)
     if views and len(candidates) == 1 and not any(lacks_most_keys(primary, each) for each in system.servers):
         again = Step(
             "Run the doctor again, also with the addresses of the replicas", RunDoctor(), phase=REJOIN
