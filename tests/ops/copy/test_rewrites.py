@@ -167,3 +167,26 @@ def test_a_switchover_copies_a_list_that_a_busy_one_feeds_only_if_it_differs(wor
     assert ("repaired keys with a different value: done" if is_damaged else "2 keys: equal") in text
     assert busy.are_equal() and source.value("LRANGE", "done", 0, -1) == target.value("LRANGE", "done", 0, -1)
     assert is_damaged or b"RESTORE" not in b"".join(busy.requests)
+
+
+@only_large
+@pytest.mark.parametrize("held", [0, 1, 50], ids=["mostly absent", "small", "large"])
+def test_a_large_queue_and_the_list_that_it_feeds_are_copied_at_one_offset(world, busy, held):
+    """Otherwise a move between the two offsets makes both stale again, every time."""
+    source, target = busy.source, busy.target
+    for element in source.value("LRANGE", "busy", 0, -1)[:held]:
+        source.value("RPUSH", "taken", element)
+    busy.follow("standby run")
+
+    def move():
+        source.call_each([["LMOVE", "busy", "taken", "RIGHT", "RIGHT"], ["RPOP", "taken"]])
+        world.later(0.01, move)
+
+    move()
+    source.call_each([["COPY", "busy", "other"], ["DEL", "other"]])  # the copy cannot replay that
+    world.sleep(10)
+    rewrites = busy.rewrites()
+    world.sleep(5)
+    assert 1 <= rewrites == busy.rewrites() <= 3
+    assert "equal" in busy.switch_over() and busy.are_equal()
+    assert source.value("LRANGE", "taken", 0, -1) == target.value("LRANGE", "taken", 0, -1)

@@ -3,7 +3,8 @@
 DUMP and ROLE run in one transaction. The offset tells exactly which writes of the stream the value includes, so even
 a key that changes all the time can be copied once, and then follow the stream again. A key that cannot be read so,
 because its slot is moving or the server lacks a command, is read without an offset. A large key gets its offset
-from `LargeValues`.
+from `LargeValues`. If that takes a snapshot, the node's other keys come from it too: a write such as LMOVE between
+the offsets of its two keys would make both stale again, every time.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from gossamer.ops.data.server_info import may_have_protected_keys
 from gossamer.resp.pipelines import requests_bytes
 from gossamer.resp.reply_reader import ErrorReply
 
-FIRST_BATCH_KEYS: Final = 16
+FIRST_BATCH_KEYS: Final = 16  # also the least, so that large keys which are written together share a batch
 BATCH_KEYS: Final = 4000
 TRANSACTION_KEYS: Final = 250  # the source serves no other client during a transaction
 
@@ -51,7 +52,12 @@ class OffsetReader:
             sizes = dict(zip(plain, reader.sizes.of(plain), strict=True))
             reader.large.wants_offsets = True
             large = {name: size for name, size in sizes.items() if reader.sizes.is_large(name, size)}
-            found = {reading.name: reading for reading in reader.large.read(large)}
+            absent: list[Reading] = []
+            for reading in reader.large.read(large, together=plain):
+                if reading.entry is None and reading.name not in large:
+                    absent.append(reading)
+                elif reading.entry is not None or reading.name not in found:
+                    found[reading.name] = reading
             reader.large.wants_offsets = False
             left = [name for name in plain if name not in found]
             while left:
@@ -59,12 +65,19 @@ class OffsetReader:
                 for pipeline, transactions in self.send(left[:count]):
                     self.receive(pipeline, transactions, reader, found)
                 left = left[count:]
+            for reading in absent:  # unless the node redirects it: then it has moved
+                if (
+                    reading.node is not None
+                    and reading.name in found
+                    and found[reading.name].node == reading.node
+                ):
+                    found[reading.name] = reading
         for name, entry in reader.read([name for name in names if name not in found]):
             found[name] = Reading(name, entry)
         self.lacks_protection = reader.lacks_protection
         size_bytes = sum(len(each.entry.value) for each in found.values() if each.entry)
         most = BATCH_BYTES * len(names) // (size_bytes + 1)
-        self.batch_keys = max(1, min(BATCH_KEYS, max(self.batch_keys, 8 * len(names)), most))
+        self.batch_keys = max(FIRST_BATCH_KEYS, min(BATCH_KEYS, max(self.batch_keys, 8 * len(names)), most))
         return [found[name] for name in sorted(found)]
 
     def send(self, names: list[Name]) -> list[tuple[Pipeline, list[list[Name]]]]:

@@ -11,7 +11,7 @@ The job fails instead if that DUMP would make the server evict keys.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
@@ -61,8 +61,12 @@ class LargeValues:
         self.snapshot_keys = 0  # how many were taken from snapshots
         self.refusals: dict[Address, str] = {}  # why a node is not asked for a snapshot again
 
-    def read(self, sizes: Mapping[Name, int]) -> Iterator[Reading]:
-        """The keys in any order, except those that only DUMP can read. A deferred key has no entry."""
+    def read(self, sizes: Mapping[Name, int], together: Sequence[Name] = ()) -> Iterator[Reading]:
+        """The keys in any order, except those that only DUMP can read. A deferred key has no entry.
+
+        If a node gives a snapshot, its keys among `together` come from that too, even a second time. One that the
+        snapshot lacks has no entry.
+        """
         obstacles: dict[Name, str] = {}
         for name, size_bytes in sizes.items():
             try:
@@ -73,10 +77,11 @@ class LargeValues:
                     yield Reading(name, None)
                 else:
                     obstacles[name] = str(obstacle)
+        others = self.by_owner([name for name in together if name not in obstacles])
         for address, names in self.by_owner(list(obstacles)).items():
-            for reading in self.from_snapshot(address, names, max(sizes[name] for name in names)):
-                del obstacles[reading.name]
-                self.snapshot_keys += 1
+            largest_bytes = max(sizes[name] for name in names)
+            for reading in self.from_snapshot(address, names, others.get(address, []), largest_bytes):
+                self.snapshot_keys += obstacles.pop(reading.name, None) is not None
                 yield reading
                 del reading  # a value is freed before the next one is read
         for name in obstacles:
@@ -102,8 +107,10 @@ class LargeValues:
             groups[self.router.owner_of(name[1])].append(name)
         return groups
 
-    def from_snapshot(self, address: Address, names: list[Name], largest_bytes: int) -> Iterator[Reading]:
-        """Only the keys that it has: another one may have moved to another node."""
+    def from_snapshot(
+        self, address: Address, names: list[Name], others: list[Name], largest_bytes: int
+    ) -> Iterator[Reading]:
+        """Of `names`, only the keys that it has: another one may have moved to another node."""
         measured = self.sizes.node_of(names[0])
         is_long = (uncompressed_memory(measured.info) or 0) > BRIEF_SNAPSHOT_BYTES
         if self.holds_streams and is_long and not measured.would_evict(largest_bytes):
@@ -113,10 +120,13 @@ class LargeValues:
         try:
             with closing(KeySnapshot(self.router, address)) as snapshot:
                 node = address if snapshot.offset >= 0 else None
-                for entry in snapshot.entries(names):
+                absent = set(others)
+                for entry in snapshot.entries([*names, *others]):
+                    absent.discard((entry.db_index, entry.key))
                     self.version = at_least(self.version, int(oldest_version(entry.value_type)))
                     yield Reading((entry.db_index, entry.key), entry, node, snapshot.offset)
                     del entry
+                yield from (Reading(name, None, node, snapshot.offset) for name in sorted(absent))
         except SNAPSHOT_FAILURES as error:
             self.refusals[address] = str(error)
 
