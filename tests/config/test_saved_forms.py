@@ -90,9 +90,12 @@ def test_users_after_a_zero_byte_are_not_dropped_silently():
 
 @pytest.mark.processes
 def test_a_directive_without_effect_is_logged():
-    with start_gossamer("redis:7.2", "--io-threads", "4", "--hz", "20") as server, server.client() as client:
+    with (
+        start_gossamer("redis:7.2", "--jemalloc-bg-thread", "no", "--hz", "20") as server,
+        server.client() as client,
+    ):
         client.call("CONFIG", "SET", "activedefrag", "yes", "timeout", "100")
         assert re.findall(r"'(\S+)' is accepted but", server.log.read_text()) == [
-            "io-threads",
+            "jemalloc-bg-thread",
             "activedefrag",
         ]

@@ -1,6 +1,6 @@
 """Incidents that `gossamer doctor` has to end, with one more fault at each step of its plan."""
 
-from gossamer.ops.diagnosis.rules import roles
+from gossamer.ops.diagnosis.rules import moved_primaries, roles
 from gossamer.ops.sampling import joining
 from sim.simulation import edit
 from sim.tools.histories import Case
@@ -109,8 +109,9 @@ class EmptyPrimary(DeadPrimary):
 MUTANTS = [
     Mutant(
         "a replica that a failover has left behind is promoted too",
-        # The next plan would demote it again.
+        # The plan would first ask about the other primary, and the next plan would demote it again.
         edit(joining, "is_continued", "replica.is_link_down", "False")
+        + edit(moved_primaries, "other_primaries", "*system.named_primaries(), ", "")
         + edit(roles, "takes_writes", "node.role == PRIMARY", "False"),
         Case("doctor-dead-primary", ("crash:s2@s2 REPLICAOF#1",)),
         "unhealthy",

@@ -104,7 +104,7 @@ def ignored_snapshot_steps(node: NodeSample, written_at: float) -> list[Step]:
 
 
 def aof_path(settings: Info) -> str:
-    name = settings.get("appendfilename") or "appendonly.aof"
+    name = settings.get("appendfilename") or ""
     if folder := settings.get("appenddirname"):
         name = folder if name == "appendonly.aof" else f"{folder}/{name}.manifest"
     return path_of(settings, name)

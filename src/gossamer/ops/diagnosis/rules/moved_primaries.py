@@ -103,16 +103,22 @@ def possible_move(
     names = listed(addresses, " or ")
     look = f"Find out whether {names} runs on the data of {former.address}: compare the logs and some keys"
     separate = Condition("separate", f"If {names} belongs to another system", (former.address, *addresses))
-    return replace(
-        down,
-        text="The primary does not answer, and may have moved to another address",
-        why=f"{down.why} {names} answers as a primary. No replication ID proves that it has this system's data, "
+    return Finding(
+        down.severity,
+        down.kind,
+        down.place,
+        "The primary does not answer, and may have moved to another address",
+        f"{down.why} {names} answers as a primary. No replication ID proves that it has this system's data, "
         "as after a start from an AOF. If it has, a promotion or a start would make a second primary.",
         steps=[
             Step(look, Task("check-address", former.address), phase=VERIFY),
             Step("Run the doctor again without that target", RunDoctor(), phase=VERIFY, condition=separate),
             *confirmed_move_steps(system, former, candidates),
         ],
+        since=down.since,
+        is_lower_bound=down.is_lower_bound,
+        who=down.who,
+        explains=down.explains,
         leads_to=(*down.leads_to, *CONSEQUENCES),
         variant="possibly-moved",
         facts=(*down.facts, Moved()),
