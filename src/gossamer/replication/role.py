@@ -132,7 +132,12 @@ class Role(RoleBackend):
         """PSYNC ... FAILOVER: this server's primary asks it to take over. Raises CommandError."""
         stream = self.replicas.stream
         if self.is_primary():
-            if replication_id.lower() == stream.second_id and next_offset == stream.second_offset:
+            former_id = stream.second_id
+            former_offset: i64 = stream.second_offset
+            if self.engine.is_replica:  # a quorum's candidate keeps its history until it is elected
+                former_id = stream.replication_id
+                former_offset = stream.offset() + 1
+            if replication_id.lower() == former_id and next_offset == former_offset:
                 return  # the first reply was lost; a refusal would make the sender a second primary
             raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
         if replication_id.lower() != stream.replication_id:

@@ -145,6 +145,21 @@ def test_a_handover_without_the_tool_survives_a_restart_of_the_successor_or_a_lo
 
 
 @pytest.mark.slow
+def test_a_successor_that_awaits_its_election_accepts_a_repeated_request_to_take_over():
+    with KitWorld() as world:
+        primary, successor, other = Replicated(world, 2, **QUORUM).servers
+        primary.freeze()
+        other.freeze()
+        fields = successor.info()
+        history, offset = fields["master_replid"], int(fields["master_repl_offset"]) + 1
+        first = successor.call("PSYNC", history, offset, "FAILOVER")  # only a member would get the stream
+        assert "not confirmed by a majority" in str(first)
+        assert str(successor.call("PSYNC", history, offset, "FAILOVER")) == str(first)
+        for wrong in ([history, offset + 1], ["0" * 40, offset]):
+            assert "can't be sent to a master" in str(successor.call("PSYNC", *wrong, "FAILOVER"))
+
+
+@pytest.mark.slow
 def test_a_user_who_may_not_rewrite_the_file_fails_over_without_that():
     with KitWorld() as world:
         primary = Replicated(world).servers[0]
