@@ -20,6 +20,7 @@ from gossamer.ops.common.targets import Access, Address
 
 PRIMARY_PASSWORD: Final = Secret("PRIMARY_PASSWORD")
 USER_PASSWORD: Final = Secret("MASTERUSER_PASSWORD")
+REPLICA_RIGHTS: Final = ("+psync", "+replconf", "+ping")
 
 
 @dataclass(frozen=True)

@@ -5,9 +5,10 @@ That is the usual result of a crash after `CONFIG SET appendonly yes` without `C
 
 from __future__ import annotations
 
+from gossamer.ops.diagnosis.best_copy import was_replica
 from gossamer.ops.diagnosis.groups import clock_text
 from gossamer.ops.diagnosis.ignored_snapshots import START_S
-from gossamer.ops.diagnosis.key_counts import count, successes
+from gossamer.ops.diagnosis.key_counts import successes
 from gossamer.ops.diagnosis.past_losses import EMPTIED, REPORTED_S, Loss
 from gossamer.ops.diagnosis.recovery.loss_steps import aof_path, ignored_aof_steps
 from gossamer.ops.diagnosis.server_log import host_facts
@@ -26,7 +27,7 @@ def ignored_aof(server: Server) -> Loss | None:
         return None
     # It has since got its keys from a primary or a restore, or has written that AOF itself.
     if (
-        count(node, "total_net_repl_input_bytes")
+        was_replica(node)
         or successes(node, ["restore"])
         or node.fields.get("aof_last_rewrite_time_sec", "-1") != "-1"
     ):

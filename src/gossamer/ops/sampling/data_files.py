@@ -73,14 +73,13 @@ def data_files(directory: Path, settings: Info) -> DataFiles | None:
 
 def unused_aof(directory: Path, settings: Info) -> UnusedAof | None:
     """None unless the server's AOF is off, and one with data can be read."""
-    name = settings.get("appendfilename") or "appendonly.aof"  # Redis 6 does not report it
+    name = settings.get("appendfilename") or "appendonly.aof"
     if settings.get("appendonly") != "no":
         return None
     with suppress(OSError, GossamerError):
         paths = [directory / name]
         if folder := settings.get("appenddirname"):
-            manifest = Manifest.parse(first_bytes(directory / folder / manifest_name(name))[0])
-            paths = [directory / folder / each.name for each in (manifest.base, *manifest.increments) if each]
+            paths = [directory / folder / each.name for each in manifest_in(directory / folder, name).files()]
         heads = list(map(head_of, paths))
         # The single file of Redis 6 has its commands after the base.
         if any(head.keys != 0 or (not folder and head.size >= EMPTY_BASE_BYTES) for head in heads):
@@ -95,12 +94,17 @@ def aof_files(directory: Path, settings: Info) -> AofFiles:
     if not (folder := settings.get("appenddirname")):
         return AofFiles(None)
     directory /= folder
-    manifest = Manifest.parse(first_bytes(directory / manifest_name(settings.get("appendfilename") or ""))[0])
+    manifest = manifest_in(directory, settings.get("appendfilename") or "")
     return AofFiles(
         head_of(directory / manifest.base.name) if manifest.base else None,
         was_rewritten=manifest.base_sequence > 1,
         increment_bytes=sum((directory / each.name).stat().st_size for each in manifest.increments),
     )
+
+
+def manifest_in(directory: Path, aof_name: str) -> Manifest:
+    """Raises OSError and GossamerError."""
+    return Manifest.parse(first_bytes(directory / manifest_name(aof_name))[0])
 
 
 def first_bytes(path: Path) -> tuple[bytes, os.stat_result]:

@@ -61,9 +61,8 @@ def audit_once(copy: StandbyCopy, job: CopyJob) -> Audit | None:
     ):
         for batch in in_batches(checked_differences(comparison, copy.shards, copy.wait_for_checkpoint)):
             log_names(differing, [name for name, _, _ in batch])
-            if (
-                rewrites := copy.rewrites
-            ) is not None:  # a key may have differed only while it was being copied
+            if (rewrites := copy.rewrites) is not None:
+                # A key may have differed only while it was being copied.
                 batch = [each for each in batch if each[2] or each[0] not in rewrites]
                 for name, what, _ in batch:
                     rewrites.add_differing(name, what)

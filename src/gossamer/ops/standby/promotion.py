@@ -11,12 +11,11 @@ from gossamer.ops.common import runtime
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.errors import NO_HINT
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.data.compare import MISSING, OTHER_BOOKKEEPING
 from gossamer.ops.data.dataset import PrintLine
 from gossamer.ops.data.partitions import KeyLog
 from gossamer.ops.data.removed_keys import NOWHERE, save_removed, write_live_keys
 from gossamer.ops.standby.audit import comparing_job, in_batches
-from gossamer.ops.standby.copying import log_names
+from gossamer.ops.standby.copying import is_worth_saving, log_names
 from gossamer.ops.standby.durability import await_watchers, make_durable
 from gossamer.ops.standby.marks import needs_mark
 from gossamer.ops.standby.pair import (
@@ -244,7 +243,7 @@ def save_own_keys(pair: Pair, directory: str, print_line: PrintLine) -> Rejoined
     job.stop = runtime.new_event()
     with job.reading, job.writing, closing(job.compare()) as comparison, closing(KeyLog()) as keys:
         for batch in in_batches((name, what, True) for name, what in comparison.differing_keys()):
-            log_names(keys, [name for name, what, _ in batch if what not in (MISSING, OTHER_BOOKKEEPING)])
+            log_names(keys, [name for name, what, _ in batch if is_worth_saving(what)])
 
         def write(path: str) -> None:
             write_live_keys(job.writing, keys, print_line, path)

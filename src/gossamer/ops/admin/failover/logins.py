@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
 
 from gossamer.ops.admin.failover.plan import FailoverRun
 from gossamer.ops.admin.replication_login import (
     PRIMARY_PASSWORD,
+    REPLICA_RIGHTS,
     USER_PASSWORD,
     doubtful_login,
     is_refused,
@@ -26,7 +26,6 @@ from gossamer.ops.common.reports import NO_SETTINGS, Report
 from gossamer.ops.common.session import Stop
 from gossamer.ops.common.system_nodes import ConnectedServer, InspectedServer
 
-REPLICA_RIGHTS: Final = ("+psync", "+replconf", "+ping")
 Server = InspectedServer | Member
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.admin.replication_login import PRIMARY_PASSWORD, USER_PASSWORD
+from gossamer.ops.admin.replication_login import PRIMARY_PASSWORD, REPLICA_RIGHTS, USER_PASSWORD
 from gossamer.ops.common.amounts import number_of, size_text
 from gossamer.ops.common.commands import Secret, cli_command, tool_command
 from gossamer.ops.common.errors import ErrorCause
@@ -54,7 +54,6 @@ DENIALS: Final = (
 )  # what refused logins lead to
 OVERFLOW_EFFECTS: Final = (kinds.OUTPUT_LIMIT, kinds.CLIENT_BUFFERS)
 HANDSHAKE: Final = ("replconf", "psync")
-REPLICA_RIGHTS: Final = ("+psync", "+replconf", "+ping")
 NO_LINK: Final = "The replica has no link to its primary"
 
 
