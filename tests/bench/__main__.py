@@ -291,7 +291,10 @@ def run_group(chosen: argparse.Namespace, commands: dict[str, list[str]], output
     whole = report.Table("group", group.HEADER, [row.cells for row in rows])
     print(report.in_full([whole]))
     if output is not None:
-        options = f"medians of {turns} runs of {group.RUN_S} s and of {turns} failovers"
+        options = (
+            f"medians of {turns} pairs of runs of {group.RUN_S} s ({turns * group.PAIRS_BESIDE_REDIS} with Redis) "
+            f"and of {turns} failovers"
+        )
         report.publish(output, "group", report.provenance(servers, options), whole)
     return [f"group, {row.cells[0]} ({row.cells[2]}): {row.cells[4]}" for row in rows if not row.is_met]
 

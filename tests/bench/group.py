@@ -17,14 +17,15 @@ from collections.abc import Callable, Sequence
 from bench import etcd
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
 from bench.machine import PEERS, REFERENCE, SUBJECT, BenchmarkServer
-from bench.quorum import CLIENTS, KEYS, SET, Row, await_shard, rate_row, shard
+from bench.quorum import CLIENTS, KEYS, SET, Row, await_shard, in_pairs, rate_row, shard
 from support.servers import ServerProcess, packaged_program, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import AOF
 from support.systems.sentinels import SentinelGroup
 
 HEADER = ("what", "group", "reference", "its figure", "result", "bound")
-RUN_S = 2.0
+RUN_S = 1.0
+PAIRS_BESIDE_REDIS = 3  # for each turn: this row depends on the disk, and varies most
 ALWAYS = (*AOF, "--appendfsync", "always")
 WAITAOF = "WAITAOF 1 1 0"
 DEFAULT_DOWN_AFTER_MS = 30_000
@@ -57,41 +58,61 @@ def rate(server: BenchmarkServer, requests: Sequence[str], pipeline: int, turn: 
 
 
 def measure_throughput(commands: dict[str, list[str]], turns: int) -> tuple[list[Row], list[str]]:
-    """etcd gets the best number of connections for its requests, and Redis the better way to send WAITAOF."""
-    loads = list(itertools.product((SET, f"GET key:{UNIFORM}"), (1, 16)))
-    direct: dict[tuple[str, int], list[float]] = {load: [] for load in loads}
-    forwarded: dict[tuple[str, int], list[float]] = {load: [] for load in loads}
-    confirmed: list[float] = []
-    puts: list[etcd.Puts] = []
-    with (
-        BenchmarkGroup(commands[SUBJECT], ["--auto-aof-rewrite-percentage", "0"]) as group,
-        shard(REFERENCE, commands[REFERENCE], ALWAYS) as redis,
-        etcd.members() as three,
-    ):
+    with BenchmarkGroup(commands[SUBJECT], ["--auto-aof-rewrite-percentage", "0"]) as group:
         primary, follower = group.primary(), group.followers()[0]
         fill(primary, [f"SET key:{SERIAL} {text(100)}"], KEYS)
-        for turn in range(turns):
-            for request, depth in loads:
-                direct[request, depth].append(rate(primary, [request], depth, turn))
-                forwarded[request, depth].append(rate(follower, [request], depth, turn))
-            confirmed.append(max(rate(redis, [SET, WAITAOF], depth, turn) for depth in (1, 2)))
+        # These come first: the pipelined loads write gigabytes, after which the disk is slower for a while.
+        beside_redis, redis = writes_beside_redis(primary, commands[REFERENCE], turns)
+        beside_etcd, raft = writes_beside_etcd(primary, turns)
+        forwarded = [
+            forwarded_row(primary, follower, request, depth, turns)
+            for request, depth in itertools.product((SET, f"GET key:{UNIFORM}"), (1, 16))
+        ]
+        assert group.primary() is primary, "the primary changed during the runs"
+        return [beside_etcd, beside_redis, *forwarded], [primary.description(), raft, redis]
+
+
+def writes_beside_redis(primary: BenchmarkServer, command: list[str], turns: int) -> tuple[Row, str]:
+    """Redis gets the better of two ways to send WAITAOF: after the reply to SET, or in one packet with it."""
+    with shard(REFERENCE, command, ALWAYS) as redis:
+        if redis.value("COMMAND", "INFO", "WAITAOF") == [None]:
+            raise SystemExit(f"{redis.description()} has no WAITAOF: see tools/install-peers.")
+        ours, theirs = in_pairs(
+            lambda turn: rate(primary, [SET], 1, turn),
+            lambda turn: max(rate(redis, [SET, WAITAOF], depth, turn) for depth in (1, 2)),
+            turns * PAIRS_BESIDE_REDIS,
+        )
+        reference = f"Redis, appendfsync always, {WAITAOF}"
+        return rate_row("confirmed SET", ours, reference, theirs, WRITES_MIN_RATIO), redis.description()
+
+
+def writes_beside_etcd(primary: BenchmarkServer, turns: int) -> tuple[Row, str]:
+    """etcd gets the best number of connections for its requests."""
+    client_shares = []
+    with etcd.members() as three:
+
+        def puts(turn: int) -> float:
             runs = [etcd.drive(three, KEYS, text(100).encode(), CLIENTS, n, RUN_S) for n in ETCD_CONNECTIONS]
-            puts.append(max(runs, key=lambda run: run.per_second))
-        assert group.primary() is primary and three[0].is_leader(), "a primary changed during the runs"
-        servers = [primary.description(), three[0].description(), redis.description()]
-    share = statistics.median(run.client_share for run in puts)
-    references = {
-        f"etcd, Put (client: {share:.0%} of the CPU time)": [run.per_second for run in puts],
-        f"Redis, appendfsync always, {WAITAOF}": confirmed,
-    }
-    rows = [
-        rate_row("confirmed SET", direct[SET, 1], name, rates, WRITES_MIN_RATIO)
-        for name, rates in references.items()
-    ]
-    for load in loads:
-        what = f"{load[0][:3]} through a follower, pipeline {load[1]}"
-        rows.append(rate_row(what, forwarded[load], "on the primary", direct[load], FORWARDED_MIN_RATIO))
-    return rows, servers
+            best = max(runs, key=lambda run: run.per_second)
+            client_shares.append(best.client_share)
+            return best.per_second
+
+        ours, theirs = in_pairs(lambda turn: rate(primary, [SET], 1, turn), puts, turns)
+        assert three[0].is_leader(), "etcd's leader changed during the runs"
+        reference = f"etcd, Put (client: {statistics.median(client_shares):.0%} of the CPU time)"
+        return rate_row("confirmed SET", ours, reference, theirs, WRITES_MIN_RATIO), three[0].description()
+
+
+def forwarded_row(
+    primary: BenchmarkServer, follower: BenchmarkServer, request: str, depth: int, turns: int
+) -> Row:
+    forwarded, direct = in_pairs(
+        lambda turn: rate(follower, [request], depth, turn),
+        lambda turn: rate(primary, [request], depth, turn),
+        turns,
+    )
+    what = f"{request[:3]} through a follower, pipeline {depth}"
+    return rate_row(what, forwarded, "on the primary", direct, FORWARDED_MIN_RATIO)
 
 
 # -- failovers ----------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""The cost of `durability quorum`: confirmed writes, reads and the time of a failover, each beside its reference.
+"""The cost of `durability quorum`: reads and the time of a failover, each beside its reference.
 
 Every shard is a primary and two replicas on this machine, and no server is pinned. The two sides of a row take turns.
 A failover lasts from `kill -9` of a primary under writes until its successor acknowledges a write.
@@ -11,12 +11,13 @@ import random
 import statistics
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from bench import ratios
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
-from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
+from bench.machine import SUBJECT, BenchmarkServer
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.quorum import AOF, QUORUM, await_group
@@ -27,7 +28,6 @@ KEYS = 50_000
 RUN_S = 1.0
 TIMEOUT_MS = 1000  # down-after-milliseconds and cluster-node-timeout
 SHARD_KEYS = ("b", "c", "a")  # one in each third of the slots
-WRITES_MIN_RATIO = 1.0
 READS_MIN_RATIO = 0.8
 FAILOVER_MAX_EXTRA_S = 1.0
 HEADER = ("what", "quorum", "reference", "its figure", "result", "bound")
@@ -82,33 +82,28 @@ def await_shard(primary: ServerProcess) -> None:
         await_group(primary)
 
 
+def in_pairs(
+    first: Callable[[int], float], second: Callable[[int], float], turns: int
+) -> tuple[list[float], list[float]]:
+    """The results of both. Their order alternates, so that neither always inherits the other's disk writes."""
+    firsts, seconds = [], []
+    for turn in range(turns):
+        for results, measure in [(firsts, first), (seconds, second)][:: -1 if turn % 2 else 1]:
+            results.append(measure(turn))
+    return firsts, seconds
+
+
 def measure_throughput(commands: dict[str, list[str]], turns: int) -> tuple[list[Row], list[str]]:
-    """Redis gets the better of two ways to send WAITAOF: after the reply to SET, or in one packet with it."""
-    writes, confirmed, reads, plain_reads = [], [], [], []
-    with (
-        shard(SUBJECT, commands[SUBJECT], QUORUM) as ours,
-        shard(SUBJECT, commands[SUBJECT], AOF) as plain,
-        shard(REFERENCE, commands[REFERENCE], [*AOF, "--appendfsync", "always"]) as redis,
-    ):
-        if redis.value("COMMAND", "INFO", "WAITAOF") == [None]:
-            raise SystemExit(f"{redis.description()} has no WAITAOF: see tools/install-peers.")
-        for turn in range(turns):
+    """Confirmed writes are compared with those of Redis and etcd in bench/group.py."""
 
-            def rate(server: BenchmarkServer, *requests: str, pipeline: int = 1, run: int = turn) -> float:
-                done = drive(
-                    server, requests, KEYS, clients=CLIENTS, pipeline=pipeline, seconds=RUN_S, run=run
-                )
-                return done.per_second / len(requests)
+    def reads(server: BenchmarkServer, turn: int) -> float:
+        requests = [f"GET key:{UNIFORM}"]
+        return drive(server, requests, KEYS, clients=CLIENTS, pipeline=1, seconds=RUN_S, run=turn).per_second
 
-            writes.append(rate(ours, SET))
-            confirmed.append(max(rate(redis, SET, "WAITAOF 1 1 0", pipeline=depth) for depth in (1, 2)))
-            reads.append(rate(ours, f"GET key:{UNIFORM}"))
-            plain_reads.append(rate(plain, f"GET key:{UNIFORM}"))
-        reference = f"{redis.description()}, appendfsync always, WAITAOF 1 1 0"
-        return [
-            rate_row("confirmed SET, 100 B", writes, reference, confirmed, WRITES_MIN_RATIO),
-            rate_row("GET, 100 B", reads, "durability async", plain_reads, READS_MIN_RATIO),
-        ], [ours.description(), redis.description()]
+    with shard(SUBJECT, commands[SUBJECT], QUORUM) as ours, shard(SUBJECT, commands[SUBJECT], AOF) as plain:
+        rates, plain_rates = in_pairs(partial(reads, ours), partial(reads, plain), turns)
+        row = rate_row("GET, 100 B", rates, "durability async", plain_rates, READS_MIN_RATIO)
+        return [row], [ours.description()]
 
 
 # -- failovers ----------------------------------------------------------------------------------------------
