@@ -103,6 +103,7 @@ nav:
       - Pods: design/pods.md
       - Search: design/search.md
       - Toolbox: design/toolbox.md
+      - The test suite: design/suite.md
       - The tools' simulator: design/tool-simulator.md
       - The simulated year of backups: design/backup-simulator.md
       - Backup format: design/backup-format.md

@@ -2,6 +2,7 @@
 
 GOSSAMER_TEST_MODE is compiled, interpreted or installed (either); the run refuses to start in another.
 GOSSAMER_REQUIRE_PEERS=1 turns every skipped comparison with a peer into a failure.
+support/variables.py has the variables for the seed and for the slow, realistic ways to run.
 """
 
 import gc
@@ -14,7 +15,7 @@ from collections import Counter
 from collections.abc import Generator, Iterator
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
 
 from gossamer.base import build
@@ -22,6 +23,7 @@ from gossamer.base.compat import Compat
 from support.fork_server import FIRST_USE_IMPORTS, ForkServer
 from support.programs import OPTIONAL, absent_program
 from support.servers import ServerProcess, server_environment
+from support.variables import REALISTIC, SEED
 from support.web.browser import Browser
 
 pytest_plugins = [
@@ -32,16 +34,24 @@ pytest_plugins = [
     "support.workers",
 ]
 
-settings.register_profile("gossamer", deadline=None)  # a busy machine proves nothing about an example
+IS_CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ  # it draws new examples even without a seed
+settings.register_profile(
+    "gossamer",
+    deadline=None,  # a busy machine proves nothing about an example
+    suppress_health_check=[HealthCheck.too_slow],
+    database=None,  # with stored examples, a run would depend on earlier runs
+    derandomize=not SEED and not IS_CAMPAIGN,
+    print_blob=True,
+)
 settings.load_profile("gossamer")
+core.global_force_seed = SEED or None  # as --hypothesis-seed does
 # Hypothesis draws literals from whichever modules a process has imported, so a derandomized test would depend on
 # the tests that ran before it. It has no setting for that.
-if hasattr(providers, "_local_constants") and "GOSSAMER_EXAMPLES" not in os.environ:
+if hasattr(providers, "_local_constants") and not IS_CAMPAIGN:
     providers._get_local_constants = lambda: providers._local_constants
 
-# .ci/run fixes the hash seed of this process. Its servers must not inherit it: they are to differ from each other.
-if os.environ.pop("GOSSAMER_TEST_OWN_HASH_SEED", None):
-    del os.environ["PYTHONHASHSEED"]
+# `make test` fixes the hash seed of this process. Its servers must not inherit it: they are to differ from each other.
+os.environ.pop("PYTHONHASHSEED", None)
 
 PEERS = ("redis-server", "redis-cli", "redis-benchmark", "valkey-server", "node")
 FORK_SERVER = ForkServer(server_environment())
@@ -73,9 +83,9 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(
             f"the {wanted} mode is to be tested, but {build.__file__} runs {build.mode()}"
         )
-    is_main = config.getoption("cases") == "main"
-    Browser.prefers_shell = ForkServer.skips_teardown = ForkServer.has_fixed_hash_seeds = is_main
-    FORK_SERVER.imports_early = FIRST_USE_IMPORTS if is_main else ()
+    ForkServer.seed = SEED
+    Browser.prefers_shell = ForkServer.skips_teardown = not REALISTIC
+    FORK_SERVER.imports_early = () if REALISTIC else FIRST_USE_IMPORTS
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -83,10 +93,20 @@ def pytest_worker_started() -> None:
     FORK_SERVER.start_templates()
 
 
-def pytest_report_header() -> list[str]:
+def pytest_report_header(config: pytest.Config) -> list[str]:
     peers = ", ".join(f"{program} {peer_version(program)}" for program in PEERS)
     required = " (required)" if peers_required() else ""
-    return [f"gossamer: {build.mode()}, from {os.path.dirname(build.__file__)}", f"peers{required}: {peers}"]
+    return [
+        f"gossamer: {build.mode()}, from {os.path.dirname(build.__file__)}",
+        f"peers{required}: {peers}",
+        run_settings(config),
+    ]
+
+
+def run_settings(config: pytest.Config) -> str:
+    """What repeats this run."""
+    size = config.getoption("size")
+    return f"run with: GOSSAMER_TEST_SEED={SEED} GOSSAMER_TEST_REALISTIC={REALISTIC:d} --size {size}"
 
 
 def pytest_make_parametrize_id(val: object) -> str | None:
@@ -137,9 +157,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """The main cases draw the same values in every run; the runs of all cases draw new ones."""
-    if item.config.getoption("cases") == "main":
-        random.seed(item.nodeid)
+    """What a test draws depends on its name and the seed, and not on the tests before it."""
+    random.seed(f"{item.nodeid} {SEED}" if SEED else item.nodeid)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -171,6 +190,8 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
 
 def pytest_terminal_summary(terminalreporter) -> None:
     """One line for each missing program, and for each other reason to skip. `-rs` lists the tests."""
+    if terminalreporter.stats.keys() & {"failed", "error"}:  # -q hides the header
+        terminalreporter.line(run_settings(terminalreporter.config))
     missing, others = Counter(), Counter()
     for report in terminalreporter.stats.get("skipped", ()):
         reason = reason_of(report).removeprefix("Skipped: ")

@@ -85,8 +85,8 @@ def units_of(python: list[str], directory: Path, *edit: str) -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def python(all_cases):
-    with forked_python(all_cases, "import mypyc.build") as words:
+def python():
+    with forked_python("import mypyc.build") as words:
         yield words
 
 

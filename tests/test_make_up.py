@@ -97,8 +97,8 @@ def bytecode():
 
 
 @pytest.fixture(scope="module")
-def python_for_servers(all_cases):
-    with forked_python(all_cases, SERVER, environment=server_environment()) as words:
+def python_for_servers():
+    with forked_python(SERVER, environment=server_environment()) as words:
         yield words
 
 

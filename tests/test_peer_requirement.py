@@ -35,7 +35,7 @@ pytest.importorskip("no_such_module")
 
 
 @pytest.fixture(scope="module")
-def outcome(all_cases):
+def outcome():
     """Runs a test file under the suite's conftest.py, and returns the output."""
     path = os.pathsep.join([str(CONFTEST.parent), os.environ.get("PYTHONPATH", "")])
     environment = {**os.environ, **NO_OTHER_PLUGINS, "PYTHONPATH": path}
@@ -50,9 +50,7 @@ def outcome(all_cases):
             env={**environment, "GOSSAMER_REQUIRE_PEERS": required}, stdout=subprocess.PIPE, check=False,
         ).stdout  # fmt: skip
 
-    with forked_python(
-        all_cases, PYTEST, "import hypothesis, support.servers", environment=environment
-    ) as python:
+    with forked_python(PYTEST, "import hypothesis, support.servers", environment=environment) as python:
         yield run
 
 

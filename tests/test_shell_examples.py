@@ -3,7 +3,7 @@
 Each page has a network and process namespace with nothing but loopback, so it can use the usual ports and leaves no
 process behind. Blocks marked `sh` need more, and do not run.
 
-With `--cases main`, the command `gossamer` forks a process that has done the imports (support/forked_python.py).
+The command `gossamer` usually forks a process that has done the imports (support/forked_python.py).
 
 A page runs on the installation that the manual describes for it: the libraries of all other extras are hidden.
 
@@ -58,25 +58,23 @@ START_S = 0.15  # of a new interpreter. The pages are not written for commands t
 
 
 @pytest.fixture(scope="module")
-def run_examples(tmp_path_factory, all_cases):
+def run_examples(tmp_path_factory):
     unshare = namespaces.unshare_command()
     if unshare is None:
         pytest.skip("network namespaces are not available here")
     with ExitStack() as templates:
-        installed = cache(
-            lambda extras: install(extras, tmp_path_factory.mktemp("bin"), templates, all_cases)
-        )
+        installed = cache(lambda extras: install(extras, tmp_path_factory.mktemp("bin"), templates))
         yield partial(run_script, unshare, installed)
 
 
-def install(extras, programs, templates, all_cases):
+def install(extras, programs, templates):
     """Writes the commands into the directory `programs`, and returns the environment in which they run."""
     environment = {**ENVIRONMENT, "PYTHONPATH": search_path(programs / "site", extras.split())}
     write_program(programs / "python", [sys.executable])
     write_program(programs / "pytest", [sys.executable, "-m", "pytest"])
 
     def python_with(*preloaded):
-        return templates.enter_context(forked_python(all_cases, *preloaded, environment=environment))
+        return templates.enter_context(forked_python(*preloaded, environment=environment))
 
     server, tools = python_with(SERVER), [sys.executable]
     if server != tools:  # `cluster up` starts its nodes with sys.executable

@@ -45,7 +45,7 @@ def oldest_bounds(extras: list[str]) -> dict[str, str]:
 
 def run_tests(python: Path, uses: list[Any]) -> tuple[bool, str]:
     """Whether all tests of these uses ran and passed, and pytest's output."""
-    tests = dict.fromkeys(use.test for use in uses)
+    tests = ["--size=full", *dict.fromkeys(use.test for use in uses)]
     try:
         output = run(python, "-m", "pytest", "-q", "--tb=short", "-rfEs", "-p", "no:cacheprovider", *tests)
     except subprocess.CalledProcessError as failure:

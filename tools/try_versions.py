@@ -47,6 +47,7 @@ ENVIRONMENTS = {  # Python, packages, arguments of pytest
 
 def run(*command: object) -> str:
     environment = {**os.environ, "PYTHONPATH": f"{ROOT / 'src'}{os.pathsep}{ROOT / 'tests'}"}
+    environment["GOSSAMER_TEST_REALISTIC"] = "1"  # the simulator's libraries are not installed
     for name in ("GOSSAMER_TEST_MODE", "GOSSAMER_REQUIRE_PEERS", "PYTHONDONTWRITEBYTECODE"):
         environment.pop(name, None)
     words = [str(word) for word in command]
@@ -68,7 +69,9 @@ def find_python(version: str) -> str:
 def try_environment(name: str, base_python: str) -> bool:
     version, packages, arguments = ENVIRONMENTS[name]
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
-    needed += [*packages.split(), *([] if "--noconftest" in arguments else ["hypothesis"])]
+    needed += packages.split()
+    if "--noconftest" not in arguments:
+        needed, arguments = [*needed, "hypothesis"], [*arguments, "--size=full"]
     python = PLACE / name / "bin" / "python"
     began = time.monotonic()
     try:

@@ -12,6 +12,7 @@ from gossamer.cli.tools import COMMANDS, subcommands_of
 from support.programs import require
 from support.servers import server_environment
 from support.tools.manager import run_tool
+from support.variables import REALISTIC
 
 ODD_NAME = "@x $(touch ran) `touch ran`;'\"!:\\*"
 TARGETS = f"""
@@ -145,7 +146,7 @@ def test_tab_in_a_real_shell_gives_the_program_the_exact_word(shell, home, all_c
     person = Person(lambda: os.execve(shutil.which(shell), SHELLS[shell], environment))
     try:
         load = "source ./_gossamer"
-        if shell == "zsh" and not all_cases:  # the other way to install it, which needs less CPU time
+        if shell == "zsh" and not REALISTIC:  # the other way to install it, which needs less CPU time
             load = "fpath+=~; autoload compinit; compinit -uD"
         person.type(f"{load}; gossamer\n")
         person.wait_for("FINISHED", 120)

@@ -21,6 +21,7 @@ from support.fork_server import ForkServer
 from support.servers import PACKAGE_ROOT, server_environment, wait_until
 from support.tools.manager import run_json
 from support.tools.tool_runs import READING, WRITING, Stage, succeed
+from support.variables import REALISTIC
 from support.web.browse import Api, cell, port_in
 
 pytest.importorskip("zstandard", reason="zstandard is not installed")
@@ -39,13 +40,13 @@ def subcommand_of(line):
 
 
 @pytest.fixture
-def stage(tmp_path, monkeypatch, all_cases):
+def stage(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))  # journals are changes too
     monkeypatch.setenv("GOSSAMER_TARGETS", str(tmp_path / "targets.toml"))
     monkeypatch.setenv("PYTHONPATH", str(PACKAGE_ROOT))
     with Stage(tmp_path) as made:
-        made.forks_tools = hasattr(os, "fork") and not all_cases
+        made.forks_tools = not REALISTIC
         yield made
 
 

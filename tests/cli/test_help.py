@@ -75,7 +75,7 @@ def test_the_commands_of_a_topic_parse_without_a_warning(topic, capsys):
 
 
 @pytest.mark.processes
-def test_the_tasks_on_memory_and_backups_can_be_followed(tmp_path, monkeypatch, all_cases):
+def test_the_tasks_on_memory_and_backups_can_be_followed(tmp_path, monkeypatch):
     pytest.importorskip("cryptography", reason="cryptography is not installed")
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     monkeypatch.chdir(tmp_path)
@@ -85,8 +85,7 @@ def test_the_tasks_on_memory_and_backups_can_be_followed(tmp_path, monkeypatch, 
         names = {"SERVER": f"127.0.0.1:{server.port}", "NEW": f"127.0.0.1:{new.port}", "STORE": "store"}
         for words in commands_of("memory", names | {"POLICY": "allkeys-lru"}) + commands_of("backups", names):
             monkeypatch.setattr("sys.stdin", io.StringIO("yes\n"))
-            if all_cases or "verify" not in words:  # it starts a server of its own
-                assert main(words) == 0, words
+            assert main(words) == 0, words
         assert new.value("GET", "greeting") == b"hello"
         assert server.value("CONFIG", "GET", "appendonly")[1] == b"yes"
         assert int(server.value("CONFIG", "GET", "maxmemory")[1]) == 3 << 30

@@ -54,14 +54,14 @@ def test_bad_arguments_are_a_usage_error(words: list[str], capsys: pytest.Captur
 
 
 @pytest.fixture(scope="module")
-def run(all_cases):
+def run():
     def run_stat(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [*python, "-m", "gossamer", "stat", *words],
             capture_output=True, text=True, timeout=60, env={**os.environ, **environment},
         )  # fmt: skip
 
-    with forked_python(all_cases, TOOLS) as python:
+    with forked_python(TOOLS) as python:
         yield run_stat
 
 

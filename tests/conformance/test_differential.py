@@ -59,7 +59,6 @@ def compare(name: str, protocol: int, compat: str, targets: Pair) -> None:
 
     @settings(
         max_examples=EXAMPLES,
-        derandomize=not CAMPAIGN,
         database=None,
         deadline=None,
         suppress_health_check=list(HealthCheck),

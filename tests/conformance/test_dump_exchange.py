@@ -62,7 +62,6 @@ def test_a_dumped_key_is_restored_by_the_other_server(compat: str, direction: st
 
     @settings(
         max_examples=EXAMPLES,
-        derandomize="GOSSAMER_EXAMPLES" not in os.environ,
         database=None,
         deadline=None,
         suppress_health_check=list(HealthCheck),

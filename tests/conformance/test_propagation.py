@@ -16,7 +16,6 @@ from conformance.releases import RELEASES
 from support.servers import ServerAbsent, wait_until
 
 EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "12"))
-CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
 
 pytestmark = pytest.mark.peers
 
@@ -34,7 +33,6 @@ def listening(request: pytest.FixtureRequest) -> Iterator[Listening]:
 def check(listening: Listening, group: Group) -> None:
     @settings(
         max_examples=EXAMPLES,
-        derandomize=not CAMPAIGN,
         database=None,
         deadline=None,
         suppress_health_check=list(HealthCheck),

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
-from conformance.catalog import CAMPAIGN, EXAMPLES, load
+from conformance.catalog import EXAMPLES, load
 from conformance.differential import ProcessTarget, content_of
 from conformance.propagation import Recorder
 from support.in_process.engines import EngineClient, new_engine
@@ -60,7 +60,6 @@ def check(primary, replica, script, group, all_cases):
 
         @settings(
             max_examples=(4 if all_cases else 2) * EXAMPLES,
-            derandomize=not CAMPAIGN,
             database=None,
             deadline=None,
             suppress_health_check=list(HealthCheck),

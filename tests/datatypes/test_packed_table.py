@@ -199,7 +199,7 @@ def test_a_scan_sees_every_stable_key_during_inserts_and_deletes(all_cases: bool
     @given(
         st.integers(0, 400), st.lists(st.integers(-60, 60), max_size=60), st.randoms(use_true_random=False)
     )
-    @settings(max_examples=60 if all_cases else 20, derandomize=not all_cases)
+    @settings(max_examples=60 if all_cases else 20)
     def check(size: int, changes: list[int], random) -> None:
         table = PackedTable(0)
         stay = {b"stay:%d" % n for n in range(size)}

@@ -22,7 +22,7 @@ from rdb.every_type import small_file
 
 
 def examples(count: int, all_cases: bool) -> settings:
-    return settings(max_examples=count if all_cases else count // 5, derandomize=not all_cases)
+    return settings(max_examples=count if all_cases else count // 5)
 
 
 def refused(data: bytes) -> bool:

@@ -8,18 +8,19 @@ import pytest
 
 from campaigns.chaos import Plan, present_kinds, replay_command, run
 from campaigns.tree_nodes import GOSSAMER, REDIS, VALKEY, Broken
+from support.variables import REALISTIC
 
 pytestmark = pytest.mark.peers
 
 SECONDS = 4.0
 
 
-def test_a_tree_under_faults_holds_one_data_set_in_the_end(all_cases: bool) -> None:
+def test_a_tree_under_faults_holds_one_data_set_in_the_end() -> None:
     kinds = present_kinds((GOSSAMER, REDIS, VALKEY))
     absent = {REDIS, VALKEY} - set(kinds)
     if absent:
         pytest.skip(f"{', '.join(sorted(absent))} is absent")
-    plan = Plan(seed=20, seconds=SECONDS, kinds=kinds, least_pause_s=0.0 if all_cases else 0.2)
+    plan = Plan(seed=20, seconds=SECONDS, kinds=kinds, least_pause_s=0.0 if REALISTIC else 0.2)
     try:
         counts = run(plan)
     except Broken as broken:

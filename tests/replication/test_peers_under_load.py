@@ -80,7 +80,6 @@ def test_digests_are_equal_at_equal_offsets(pair: Pair, name: str) -> None:
 
     @settings(
         max_examples=EXAMPLES,
-        derandomize=True,
         database=None,
         deadline=None,
         suppress_health_check=list(HealthCheck),

@@ -1,15 +1,18 @@
 """A pytest plugin for the cases that repeat one check: on each release, or for each mutant, seed or value of a list.
 
-`--cases main` runs every test function, and leaves out these cases:
+`--size small`, the default, runs every test function, and leaves out these cases:
 
 - one for an older release, if the same case also runs on a current release of that product;
 - all but N of a function that is marked `sample(N)`. The choice is the same in every run.
 
 A test that repeats its check in a loop takes the fixture `all_cases`, and shortens the loop if that is false.
+
+Invariant: the size chooses only how many cases, seeds and rounds run, on how much data. variables.py says how they run.
 """
 
 from __future__ import annotations
 
+import argparse
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -89,19 +92,31 @@ def outside_samples(items: Iterable[pytest.Item]) -> set[str]:
     return left_out
 
 
+class SetSize(argparse.Action):
+    """`--cases`, the former name of `--size`."""
+
+    def __call__(self, parser, namespace, values, option_string=None) -> None:
+        namespace.size = "full" if values == "all" else "small"
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--cases", choices=("all", "main"), default="all", help="see tests/support/cases.py")
+    parser.addoption("--size", choices=("small", "full"), default="small", help="see tests/support/cases.py")
+    parser.addoption("--cases", choices=("main", "all"), action=SetSize, help=argparse.SUPPRESS)
+
+
+def is_full_size(config: pytest.Config) -> bool:
+    return config.getoption("size") == "full"
 
 
 @pytest.fixture(scope="session")
 def all_cases(pytestconfig: pytest.Config) -> bool:
-    return pytestconfig.getoption("cases") == "all"
+    return is_full_size(pytestconfig)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
     result = yield  # after the tier is chosen, so that the cases which stay are in this run
-    if config.getoption("cases") == "main":
+    if not is_full_size(config):
         left_out = repeats(item.nodeid for item in items)
         left_out |= outside_samples(item for item in items if item.nodeid not in left_out)
         config.hook.pytest_deselected(items=[item for item in items if item.nodeid in left_out])

@@ -9,6 +9,7 @@ import pytest
 
 from support.cases import releases_in
 from support.servers import ServerPool, server_pool
+from support.variables import REALISTIC
 
 
 @pytest.fixture(scope="session")
@@ -32,8 +33,8 @@ def simulated():
 
 
 @pytest.fixture
-def mainly_simulated(request, all_cases):
-    """The same, but only with `--cases main`, and not for a case whose name has a real peer."""
-    is_real = all_cases or any("-server" in release for release in releases_in(request.node.name))
+def mainly_simulated(request):
+    """The same, but not in a realistic run, nor for a case whose name has a real peer."""
+    is_real = REALISTIC or any("-server" in release for release in releases_in(request.node.name))
     with nullcontext() if is_real else simulation(has_short_timeouts=False):
         yield

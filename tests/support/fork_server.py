@@ -81,9 +81,9 @@ class ForkedProcess:
 class ForkServer:
     """The template processes for one environment. They end with this process."""
 
-    # Set by conftest.py for `--cases main`.
+    # Set by conftest.py, from support/variables.py.
     skips_teardown = False  # freeing the modules at the exit is a quarter of a short server's CPU time
-    has_fixed_hash_seeds = False  # they still differ from each other
+    seed: int | None = None  # fixes the templates' hash seeds, which still differ from each other
     imports_early: Sequence[str] = ()
 
     def __init__(self, environment: Mapping[str, str], for_tools: bool = False) -> None:
@@ -105,8 +105,8 @@ class ForkServer:
 
     def start_template(self) -> None:
         environment = dict(self.environment)
-        if self.has_fixed_hash_seeds:
-            environment.setdefault("PYTHONHASHSEED", str(len(self.templates) + 1))
+        if self.seed is not None:
+            environment.setdefault("PYTHONHASHSEED", str((self.seed + len(self.templates) + 1) % 2**32))
         ours, theirs = socket.socketpair()
         with theirs:
             command = [sys.executable, "-P", __file__, "tools" if self.for_tools else "server"]

@@ -5,7 +5,8 @@ standard streams and namespaces. The client forwards signals to it, and ends wit
 
 Only `[-P] -m MODULE` and `[-P] -c CODE` are forked, and only with the template's PYTHONPATH, locale and the like.
 The program's process id is not the client's, and the preloaded modules are there from the start. So a test of a
-process id, of the exit, or of what is imported when, needs a new interpreter. With `--cases all`, nothing is forked.
+process id, of the exit, or of what is imported when, needs a new interpreter.
+With GOSSAMER_TEST_REALISTIC=1, nothing is forked.
 """
 
 import atexit
@@ -53,9 +54,11 @@ def can_fork():
 
 
 @contextmanager
-def forked_python(all_cases, *preloaded, environment=os.environ):
+def forked_python(*preloaded, environment=os.environ):
     """Yields the words that replace `sys.executable`. `preloaded` is source code."""
-    if all_cases or not can_fork():
+    from support.variables import REALISTIC  # the template runs this file, and cannot import `support` yet
+
+    if REALISTIC or not can_fork():
         yield [sys.executable]
         return
     with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as listener:

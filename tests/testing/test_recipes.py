@@ -13,6 +13,7 @@ import pytest
 
 import gossamer
 from support.forked_python import KIT, PYTEST, forked_python
+from support.variables import REALISTIC
 
 DOCUMENT = Path(__file__).parent.parent.parent / "docs/reference/testing.md"
 FILE = re.compile(r"^```(?:python|toml|javascript)\n(?:#|//) ([\w./]+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -41,14 +42,14 @@ def environment_of_recipes() -> dict[str, str]:
 
 
 @pytest.fixture(scope="module")
-def python(all_cases):
-    with forked_python(all_cases, PYTEST, KIT, environment=environment_of_recipes()) as words:
+def python():
+    with forked_python(PYTEST, KIT, environment=environment_of_recipes()) as words:
         yield words
 
 
 @pytest.mark.processes
 @pytest.mark.parametrize("title", RECIPES)
-def test_a_recipe_works_as_described(title: str, tmp_path: Path, python: list[str], all_cases: bool) -> None:
+def test_a_recipe_works_as_described(title: str, tmp_path: Path, python: list[str]) -> None:
     for module in MODULES.get(title, []):
         pytest.importorskip(module)
     for name, text in RECIPES[title]:
@@ -61,7 +62,7 @@ def test_a_recipe_works_as_described(title: str, tmp_path: Path, python: list[st
     command = [*python, "-m", "pytest", "-q"]
     plugins = ["no:gossamer", "gossamer.testing.plugin", "no:cacheprovider", "no:langsmith_plugin"]
     environment = environment_of_recipes()
-    if not all_cases:  # the other installed plugins take longer to load than a recipe takes to run
+    if not REALISTIC:  # the other installed plugins take longer to load than a recipe takes to run
         environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
         plugins += PLUGINS.get(title, [])
     command += [word for plugin in plugins for word in ("-p", plugin)]

@@ -26,7 +26,7 @@ REMOTE_FILES = """[...document.querySelectorAll('[src], link[href]'), ...perform
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory, all_cases):
-    """The built file of each page. The main cases build only a few pages."""
+    """The built file of each page. The small size builds only a few pages."""
     pytest.importorskip("zensical")
     root = tmp_path_factory.mktemp("manual")
     pages = PAGES if all_cases else MAIN_PAGES

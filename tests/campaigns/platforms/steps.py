@@ -93,7 +93,8 @@ def tour(python: Path, work: Path) -> str:
 
 def suite(python: Path, mode: str, *arguments: str, **variables: str) -> str:
     """Tests of the checkout, on the Gossamer that is installed for this Python."""
-    pytest = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]
+    pytest = ["-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--size=full"]
+    variables["GOSSAMER_TEST_REALISTIC"] = "1"  # the simulator's libraries are not installed
     path = f"{python.parent}{os.pathsep}{os.environ['PATH']}"
     return isolated(python, *pytest, *arguments, GOSSAMER_TEST_MODE=mode, PATH=path, **variables)
 

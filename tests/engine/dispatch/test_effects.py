@@ -35,7 +35,6 @@ from gossamer.server.config_backend import FileSystemBackend
 from support.in_process.fakes import Tape
 
 EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "8"))
-CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
 NAMES = [name for name in DATA_GROUPS if name != "events"]  # which changes what is propagated
 ALL = (
     *(importlib.import_module(f"conformance.groups.{name}").GROUP for name in NAMES),
@@ -197,7 +196,6 @@ def replayed(compat: str, group: Group, effects: list[Effect], clock: ManualCloc
 def test_every_change_is_propagated_and_replays_to_the_same_data_set(group: Group, compat: str) -> None:
     @settings(
         max_examples=EXAMPLES,
-        derandomize=not CAMPAIGN,
         database=None,
         deadline=None,
         suppress_health_check=list(HealthCheck),

@@ -1,10 +1,11 @@
 import pytest
 
 from gossamer.ops.common.waiting import attempts
+from support.variables import REALISTIC
 
 
 @pytest.fixture(autouse=True)
-def slower_polling(monkeypatch, all_cases):
-    """The tools wait seconds for gossip, and read every node at each attempt. `--cases main` makes fewer attempts."""
-    if not all_cases:
+def slower_polling(monkeypatch):
+    """The tools wait seconds for gossip, and read every node at each attempt. Fewer attempts save CPU time."""
+    if not REALISTIC:
         monkeypatch.setattr(attempts, "__defaults__", (0.15, *attempts.__defaults__[1:]))

@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from support.cases import is_full_size
 from support.network.certificates import make_certificates
 from support.tools.plans import Ways
 from support.tools.secured import secured
@@ -57,10 +58,8 @@ WITHOUT_TLS = {
 def pytest_generate_tests(metafunc):
     """See `mainly_on`."""
     if products := getattr(metafunc.function, "products", None):
-        metafunc.parametrize(
-            "product", products if metafunc.config.getoption("cases") == "all" else products[:1]
-        )
-    if metafunc.config.getoption("cases") == "all" and starts_servers(metafunc.definition):
+        metafunc.parametrize("product", products if is_full_size(metafunc.config) else products[:1])
+    if is_full_size(metafunc.config) and starts_servers(metafunc.definition):
         metafunc.parametrize("security", SECURITY, indirect=True)
 
 
@@ -75,7 +74,7 @@ def catalogue_certificates(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def security(request, tmp_path_factory):
-    """Give the servers of a case a password, or a password and TLS. With `--cases main`, its name decides which."""
+    """Give the servers of a case a password, or a password and TLS. At the small size, its name decides which."""
     name = getattr(request.node, "callspec", None) and request.node.callspec.params.get("case")
     name = name if isinstance(name, str) else request.node.originalname
     chosen = getattr(request, "param", SECURITY[zlib.crc32(name.encode()) % len(SECURITY)])

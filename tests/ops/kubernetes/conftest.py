@@ -3,17 +3,18 @@ import socket
 import pytest
 
 from support.systems.pods import SERVERS, Pods
+from support.variables import REALISTIC
 
 
 @pytest.fixture
-def pods(request, tmp_path, all_cases):
-    """Of the main cases, only the smoke test gives each pod and server a new interpreter."""
+def pods(request, tmp_path):
+    """Only the smoke test and a realistic run give each pod and server a new interpreter."""
     with socket.socket() as probe:
         try:
             probe.bind((SERVERS[0], 0))
         except OSError:
             pytest.skip("this system has only one loopback address")
-    made = Pods(tmp_path, forks=not all_cases and not request.node.get_closest_marker("smoke"))
+    made = Pods(tmp_path, forks=not REALISTIC and not request.node.get_closest_marker("smoke"))
     try:
         yield made
     finally:

@@ -23,13 +23,13 @@ def assert_all_have(pods, acknowledged):
         assert set(acknowledged) <= set(pods.call(ip, "SMEMBERS", "numbers"))
 
 
-def test_a_group_keeps_every_write_through_a_new_password_restarts_a_lost_volume_and_scaling(pods, all_cases):
+def test_a_group_keeps_every_write_through_a_new_password_restarts_a_lost_volume_and_scaling(pods):
     def has_members(count):
         info = pods.info(SERVERS[0])
         return f"quorum_member{count - 1}" in info and f"quorum_member{count}" not in info
 
     start_group(pods)
-    with pods.writing(all_cases) as acknowledged:
+    with pods.writing() as acknowledged:
         pods.write("secret/REDISCLI_AUTH", "second")
         pods.password = "second"
         wait_until(lambda: all("another password" in pods.log(ip) for ip in SERVERS), 120, "the rotation")
@@ -68,13 +68,13 @@ def test_a_member_is_ready_only_with_a_majority(pods):
 
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("durability", ["async", "quorum"])
-def test_a_sentinel_release_becomes_a_group_and_cannot_go_back(pods, durability, all_cases):
+def test_a_sentinel_release_becomes_a_group_and_cannot_go_back(pods, durability):
     for ip in SERVERS:
         with (pods.directory / f"config-{ip}/server.conf").open("a") as file:
             file.write(f"\ndurability {durability}")
     pods.start(*SERVERS, *SENTINELS)
     pods.wait_ready()
-    with pods.writing(all_cases) as acknowledged:
+    with pods.writing() as acknowledged:
         for _ in range(2):  # a hook that is run again
             assert pods.spawn("convert --listen-as-sentinel", "convert").wait(300) == 0
         for ip in SERVERS:

@@ -17,7 +17,7 @@ from support.timeouts import SHORTEST_PATIENT_MS
 
 
 @pytest.mark.long
-def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_volume(pods, all_cases):
+def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_volume(pods):
     pods.write("secret/USER_shop", "own")
     pods.configure(users={"shop": "~shop:* +get"})
     pods.start(*SERVERS, *SENTINELS)
@@ -25,7 +25,7 @@ def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_
     assert pods.call(SENTINELS[0], "SENTINEL", "MASTERS", user="shop", password="own")
     with pytest.raises(Refused, match="NOPERM"):
         pods.call(SENTINELS[0], "SENTINEL", "FAILOVER", "mymaster", user="shop", password="own")
-    with pods.writing(all_cases) as acknowledged:
+    with pods.writing() as acknowledged:
         pods.write("secret/REDISCLI_AUTH", "second")
         pods.password = "second"
         wait_until(

@@ -3,12 +3,13 @@ import pytest
 from gossamer.ops.stores import object_store
 from support.network.service_proxies import FaultyS3
 from support.tools.object_store import use_s3
+from support.variables import REALISTIC
 
 
 @pytest.fixture
-def part_bytes(monkeypatch, all_cases):
-    """The size of an upload's parts. With `--cases main`, it is the smallest that S3 accepts."""
-    if not all_cases:
+def part_bytes(monkeypatch):
+    """The size of an upload's parts. Unless the run is realistic, it is the smallest that S3 accepts."""
+    if not REALISTIC:
         monkeypatch.setattr(object_store, "PART_BYTES", 5 << 20)
     return object_store.PART_BYTES
 

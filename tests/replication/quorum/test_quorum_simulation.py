@@ -11,6 +11,7 @@ from gossamer.replication.quorum.messages import Membership
 from sim.quorum.campaign import ALL_SCENARIOS, MUTANTS, run_batch
 from sim.quorum.scenarios import Scenario, process
 from support.servers import PACKAGE_ROOT
+from support.variables import REALISTIC
 
 ROOT = Path(__file__).parents[3]
 
@@ -40,8 +41,8 @@ def test_the_shipped_code_holds_and_every_mutant_is_exposed(all_cases):
 
 
 @pytest.mark.long
-def test_every_scenario_holds(all_cases):
-    output = campaign("--seeds", "0", "--scenario-seeds", "1", "--no-mutants", sources=all_cases)
+def test_every_scenario_holds():
+    output = campaign("--seeds", "0", "--scenario-seeds", "1", "--no-mutants", sources=REALISTIC)
     assert f"{len(ALL_SCENARIOS)} of {len(ALL_SCENARIOS)} scenarios hold" in output
 
 

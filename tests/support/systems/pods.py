@@ -17,6 +17,7 @@ from gossamer.ops.common.targets import Access, Address
 from support.servers import PACKAGE_ROOT, free_port, wait_until
 from support.systems.forked_pods import PodTemplate
 from support.timeouts import failure_timeout_ms
+from support.variables import REALISTIC
 
 AWKWARD = "a \"b\\ #'é"
 SENTINEL_CONF = """sentinel monitor mymaster PRIMARY {port} 2
@@ -107,7 +108,7 @@ class Pods:
                 os.kill(pid, signal.SIGCONT)
 
     @contextmanager
-    def writing(self, all_cases):
+    def writing(self):
         """Write to every server in turn. Yields the members of the set `numbers` that were acknowledged."""
         acknowledged, done = [], threading.Event()
 
@@ -117,7 +118,7 @@ class Pods:
                     with suppress(Refused, Unreachable):
                         self.call(ip, "SADD", "numbers", number)
                         acknowledged.append(b"%d" % number)
-                if done.wait(0.05 if all_cases else 0.2):
+                if done.wait(0.05 if REALISTIC else 0.2):
                     return
 
         writer = threading.Thread(target=write)

@@ -65,7 +65,7 @@ class Scene(contextlib.ExitStack):
 
 
 class Catalogue:
-    """Collects functions that take a Scene. `--cases main` runs each on one of its products."""
+    """Collects functions that take a Scene. The small size runs each on one of its products."""
 
     def __init__(self):
         self.cases, self.runs = {}, []

@@ -1,4 +1,4 @@
-"""With `--cases main`, a tool in the test's process forks its temporary server, like the servers of the tests."""
+"""Unless the run is realistic, a tool in the test's process forks its temporary server, like those of the tests."""
 
 import subprocess
 import threading
@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from support.servers import ServerProcess, server_environment
+from support.variables import REALISTIC
 
 STARTING = threading.Lock()  # a tool replays several shards at once
 
@@ -21,8 +22,8 @@ def start(words, **options):
 
 
 @pytest.fixture(autouse=True)
-def forked_scratch_servers(monkeypatch, all_cases):
+def forked_scratch_servers(monkeypatch):
     """A conftest.py imports this fixture. A file that tests the process itself overrides it."""
-    if not all_cases:
+    if not REALISTIC:
         forking = SimpleNamespace(Popen=start, PIPE=subprocess.PIPE, DEVNULL=subprocess.DEVNULL)
         monkeypatch.setattr("gossamer.ops.backup.scratch.subprocess", forking)

@@ -15,7 +15,7 @@ NO_RETRIES = {"retry": Retry(NoBackoff(), 0), "socket_timeout": 30}
 
 
 def mainly_on(main, *others):
-    """Run a test on its `product`s: by default on all three, and with `--cases main` only on `main`."""
+    """Run a test on its `product`s: at the full size by default on all three, and at the small size only on `main`."""
 
     def mark(test):
         test.products = list(dict.fromkeys([main, *(others or (REDIS, VALKEY, GOSSAMER))]))

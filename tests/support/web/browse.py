@@ -89,7 +89,7 @@ class Browse(Api):
     """The program, until the end of a `with`. It must not print a traceback."""
 
     def __init__(self, *arguments, environment=None):
-        """With `--cases main` it is forked, unless it gets an `environment`."""
+        """In a test it is forked, unless the run is realistic or it gets an `environment`."""
         self.output = tempfile.NamedTemporaryFile("w+")
         variables = {
             **os.environ,

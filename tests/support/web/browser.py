@@ -63,7 +63,7 @@ class BrowserAbsent(Exception):
 class Browser:
     """One browser, of which one tab is in use."""
 
-    # Set by conftest.py for `--cases main`. Chromium's headless shell has the same engine, and needs half the CPU time.
+    # Set by conftest.py. Chromium's headless shell has the same engine, and needs half the CPU time.
     prefers_shell = False
 
     def __init__(self, width: int = 1200, height: int = 900, options: Sequence[str] = ()) -> None:
