@@ -154,7 +154,10 @@ class Replication(Scene):
 
     def emptied(self):
         self.leave()
-        do(self.named, "REPLICAOF NO ONE", "ACL SETUSER default +@all ~*", "FLUSHALL")
+        do(self.named, "REPLICAOF NO ONE", "ACL SETUSER default +@all ~*")
+        if self.named.info().get("gossamer_write_protection") == "on":  # a standby on the simulator
+            do(self.named, "REPLCONF WRITE-PROTECTION OFF")
+        do(self.named, "FLUSHALL")
 
     def reused(self):
         self.leave()
