@@ -12,7 +12,6 @@ from gossamer.cli.tools import COMMANDS, subcommands_of
 from support.programs import require
 from support.servers import server_environment
 from support.tools.manager import run_tool
-from support.variables import REALISTIC
 
 ODD_NAME = "@x $(touch ran) `touch ran`;'\"!:\\*"
 TARGETS = f"""
@@ -143,16 +142,17 @@ def test_tab_in_a_real_shell_gives_the_program_the_exact_word(shell, home, all_c
     (home / ".local/share/fish/generated_completions").mkdir(parents=True)  # or fish reads all man pages
     environment = {name: value for name, value in server_environment().items() if not name.startswith("XDG_")}
     environment |= {"HOME": str(home), "PATH": f"{home}:{os.environ['PATH']}", "TERM": "xterm"}
-    person = Person(lambda: os.execve(shutil.which(shell), SHELLS[shell], environment))
-    try:
-        load = "source ./_gossamer"
-        if shell == "zsh" and not REALISTIC:  # the other way to install it, which needs less CPU time
-            load = "fpath+=~; autoload compinit; compinit -uD"
-        person.type(f"{load}; gossamer\n")
-        person.wait_for("FINISHED", 120)
-        for typed, expected in (MAIN_LINES | FURTHER_LINES if all_cases else MAIN_LINES).items():
-            person.type(f"gossamer {typed}\t\n")
+    loads = ["source ./_gossamer"]
+    if shell == "zsh":  # the other way to install it
+        loads.append("fpath+=~; autoload compinit; compinit -uD")
+    for load in loads:
+        person = Person(lambda: os.execve(shutil.which(shell), SHELLS[shell], environment))
+        try:
+            person.type(f"{load}; gossamer\n")
             person.wait_for("FINISHED", 120)
-            assert (home / ".last").read_text() == expected.format(home=home), typed
-    finally:
-        person.status(0)
+            for typed, expected in (MAIN_LINES | FURTHER_LINES if all_cases else MAIN_LINES).items():
+                person.type(f"gossamer {typed}\t\n")
+                person.wait_for("FINISHED", 120)
+                assert (home / ".last").read_text() == expected.format(home=home), (load, typed)
+        finally:
+            person.status(0)

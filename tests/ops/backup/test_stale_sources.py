@@ -12,7 +12,6 @@ from support.systems.clusters import ClusterOfProcesses
 from support.tools.archiving import archived_until, following, now_ms
 from support.tools.data_path import AT_ONCE, at, do, fails, succeeds
 from support.tools.standby_pairs import Run, user_data, wait_until_healthy
-from support.variables import REALISTIC
 
 pytestmark = pytest.mark.peers
 KEEP = ("--keep", "last=1", "--system", "orders")
@@ -160,10 +159,8 @@ def test_a_standby_is_current_only_while_it_is_copied_or_after_its_promotion(sou
 
 
 @pytest.mark.usefixtures("simulated")
-def test_the_archive_of_a_standby_advances_only_with_its_copy(source, tmp_path, monkeypatch):
-    limit_s = 60 if REALISTIC else 6
-    if not REALISTIC:
-        monkeypatch.setattr("gossamer.ops.data.staleness.LAG_MAX_MS", limit_s * 1000)
+def test_the_archive_of_a_standby_advances_only_with_its_copy(source, tmp_path):
+    limit_s = 60
     do(source, "MSET a 1 b 2")
     store = tmp_path / "store"
     with ServerProcess(source.kind, AT_ONCE) as standby, ExitStack() as archiving:
