@@ -1,7 +1,7 @@
 """Every length and integer at which an encoding changes, on every path between Gossamer and each real release.
 
 A server accepts some wrong encodings and crashes only when it reads them, so all values are read in both directions.
-GOSSAMER_FULL_SWEEP=1 adds the lengths around 2 MiB, and the releases that encode as their neighbours do.
+The full size adds the lengths around 2 MiB, and the releases that encode as their neighbours do.
 """
 
 import os
@@ -13,11 +13,12 @@ import sys
 import pytest
 
 from gossamer.cli.main import main
+from support.cases import Size
 from support.servers import PACKAGE_ROOT, ServerProcess, free_port, wait_until
 from support.systems.replicas import attach, catch_up
 
 pytestmark = pytest.mark.peers
-IS_FULL = os.environ.get("GOSSAMER_FULL_SWEEP") == "1"
+IS_FULL = Size.is_full
 
 AMBIGUOUS = 16378
 LENGTHS = [0, 1, 11, 12, 20, 21, 63, 64, 65, 125, 126, 250, 251, 253, 254, 255, 4095, 4096, 8192]

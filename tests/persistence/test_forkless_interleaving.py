@@ -1,15 +1,13 @@
 """A forkless snapshot equals the data at its start, whatever changes meanwhile (sim/snapshots)."""
 
-import os
-
 import pytest
 
 from gossamer.commands.table import WRITE
 from sim.simulation import detect, patched
 from sim.snapshots.interleaving import KEY_CASES, Run, violations
 from sim.snapshots.mutants import MUTANTS
+from support.cases import seeds
 
-SEEDS = int(os.environ.get("GOSSAMER_SEEDS", "4"))
 NEED_A_CLUSTER = {"cluster|flushslot", "trimslots"}  # in tests/cluster/test_large_copies.py
 FEW_CASES = [case for case in KEY_CASES if case.startswith(("APPEND", "SINTERSTORE", "RENAME", "TS.DEL"))]
 
@@ -17,7 +15,7 @@ FEW_CASES = [case for case in KEY_CASES if case.startswith(("APPEND", "SINTERSTO
 @pytest.mark.sample(3)
 @pytest.mark.slow
 @pytest.mark.parametrize("compresses", [False, True])
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(4, 50))
 def test_a_snapshot_interleaved_with_every_write_equals_the_data_at_its_start(seed, compresses):
     run = Run(seed, KEY_CASES, compresses)
     assert run.violations() == []

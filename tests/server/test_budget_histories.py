@@ -4,7 +4,6 @@ Each request is sent in an iteration of its own, without waiting for deferred wo
 not read yet, or a producer that waits, delays the next, because the order of the requests would change otherwise.
 """
 
-import os
 import random
 import socket
 from collections import Counter
@@ -12,6 +11,7 @@ from collections import Counter
 import pytest
 
 from gossamer.engine.waits.reasons import BACKLOG, ORDER
+from support.cases import seeds
 from support.in_process.stepped import SteppedServer, allow_only_steps
 
 CLIENTS = 24
@@ -173,8 +173,8 @@ def outcome(directory, seed, reached=None):
 
 
 @pytest.mark.long
-def test_budgets_change_nothing_but_time(tmp_path, all_cases):
+def test_budgets_change_nothing_but_time(tmp_path):
     reached = Counter()
-    for seed in range(int(os.environ.get("GOSSAMER_HISTORIES", 100 if all_cases else 12))):
+    for seed in seeds(12, 100):
         assert outcome(tmp_path, seed, reached) == outcome(tmp_path, seed), f"seed {seed}"
     assert len(reached) == 3 and min(reached.values()) >= 10, reached

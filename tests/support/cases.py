@@ -19,6 +19,8 @@ from collections.abc import Iterable, Sequence
 
 import pytest
 
+from support.variables import SEED
+
 # In a case's name, an emulated release (`redis:7.0`) or a real server's program (`redis-server`, `valkey-server-9`).
 RELEASE = re.compile(r"(?<![a-z])(redis|valkey)(?::\d+\.\d+|-server(?:-\d+\.\d+|(?<=valkey-server)-9)?)")
 # The default mode, and the newest releases that tools/install-peers has.
@@ -102,6 +104,21 @@ class SetSize(argparse.Action):
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--size", choices=("small", "full"), default="small", help="see tests/support/cases.py")
     parser.addoption("--cases", choices=("main", "all"), action=SetSize, help=argparse.SUPPRESS)
+
+
+class Size:
+    """For what a file chooses while it is imported, when it has no fixture."""
+
+    is_full = False
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    Size.is_full = is_full_size(config)
+
+
+def seeds(small: int, full: int) -> range:
+    """So many seeds at each size, from the run's own seed on."""
+    return range(SEED, SEED + (full if Size.is_full else small))
 
 
 def is_full_size(config: pytest.Config) -> bool:

@@ -1,13 +1,13 @@
 """Compares an engine with Redis Stack: with a running one, or with its recorded replies."""
 
 import math
-import os
 import random
 from pathlib import Path
 
 import pytest
 
 from gossamer.rdb.crc64 import crc64
+from support.cases import seeds
 from support.in_process.engines import new_client
 from support.servers import wait_until
 from support.stack import StackProcess
@@ -92,7 +92,7 @@ def twins(stack, seed):
         yield Twins(connection, 2 + seed % 2)
 
 
-@pytest.fixture(params=range(int(os.environ.get("GOSSAMER_SEEDS", 4))))
+@pytest.fixture(params=seeds(4, 40))
 def seed(request):
     return request.param
 

@@ -1,4 +1,4 @@
-"""Seeded random commands give the replies and the bytes of Redis Stack. GOSSAMER_SEEDS sets their number."""
+"""Seeded random commands give the replies and the bytes of Redis Stack."""
 
 import random
 

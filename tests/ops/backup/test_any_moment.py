@@ -2,12 +2,11 @@
 that time, within the promised second.
 
 Hundreds of states are rebuilt from the archive by a few lines that know the three commands of the load, and
-some by the real restore. GOSSAMER_MOMENTS is how many of the latter, GOSSAMER_SEED which ones.
+some by the real restore.
 """
 
 from __future__ import annotations
 
-import os
 import random
 import sys
 from pathlib import Path
@@ -30,6 +29,7 @@ from gossamer.rdb.transfer.entries import Entry, EntryReader
 from gossamer.resp.parser import RequestParser
 from support.systems.clusters import ClusterOfProcesses
 from support.tools.archiving import AT_ONCE, archived_until, following, now_ms
+from support.variables import SEED
 from support.wire import WireClient
 
 SHARDS = 3
@@ -151,7 +151,7 @@ def play(content: dict[bytes, Content], argv: list[bytes]) -> None:
 @pytest.mark.long
 def test_a_restore_to_any_time_matches_the_history(tmp_path: Path, all_cases: bool) -> None:
     pytest.importorskip("zstandard", reason="zstandard is not installed")
-    seed = int(os.environ.get("GOSSAMER_SEED", "1"))
+    seed = SEED + 1
     history = History(seed)
     window = archive_of(tmp_path, history, ("redis-server", "valkey-server")[seed % 2])
     first_ms, last_ms = window.periods()[-1]
@@ -165,7 +165,7 @@ def test_a_restore_to_any_time_matches_the_history(tmp_path: Path, all_cases: bo
     lags = sorted(check(at_ms, played(tmp_path, window, at_ms)) for at_ms in moments)
     print(f"{count} moments: off by {lags[count // 2]} ms in the middle, by {lags[-1]} ms at most")
     assert lags[-1] < SECOND_MS
-    for at_ms in moments[: int(os.environ.get("GOSSAMER_MOMENTS", "2"))]:
+    for at_ms in moments[: 10 if all_cases else 2]:
         found = Collected()
         parts = parts_of(str(tmp_path), Access(), Choice(to_ms=at_ms), lambda line: None)
         reader = DataReader(parts, Scope(), KeyTally(), Progress(sys.stderr, False))

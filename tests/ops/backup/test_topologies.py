@@ -1,6 +1,5 @@
 """Failovers, rolling restarts and resharding neither hide a loss from the backup guards nor look like one."""
 
-import os
 import random
 import shutil
 from contextlib import ExitStack
@@ -16,15 +15,15 @@ from gossamer.ops.backup.states import State, snapshot_state
 from gossamer.ops.common import runtime
 from gossamer.ops.stores.backup_records import read_catalog
 from gossamer.ops.stores.stores import open_location
+from support.cases import Size
 from support.servers import ServerProcess
 from support.systems.topologies import TOPOLOGIES, Grouped, Replicated, Sharded, strings_of
 from support.tools.data_path import do, succeeds, tool
+from support.variables import SEED
 
 pytestmark = pytest.mark.peers
 STORES = Path(__file__).resolve().parents[2] / "data" / "released" / "stores"
-# With a seed, the year has a backup every night. Otherwise it has one a fortnight, and around each disaster.
-SEED = os.environ.get("GOSSAMER_YEAR_SEED")
-NAMES = [name for name in TOPOLOGIES if SEED or not name.startswith("gossamer")]  # those take longest
+NAMES = [name for name in TOPOLOGIES if Size.is_full or not name.startswith("gossamer")]  # those take longest
 
 
 class Operator:
@@ -106,7 +105,7 @@ def test_a_year_with_maintenance_and_disasters_on_random_days(operator, name):
         assert len(operator.backups()) <= 8
         if disasters and operator.day >= min(disasters):
             survive_disaster(operator, system, rng, disasters.pop(min(disasters)))
-        operator.day += 0 if SEED else 13
+        operator.day += 0 if Size.is_full else 13  # the small size has a backup a fortnight
     assert not disasters
 
 

@@ -6,23 +6,20 @@ primary hands over, or a member stops or starts. The standalone server is never 
 - Connections to a stopped member close. After a crash any may, and scripts that only EVAL has cached may be gone.
 - At a change of primary, tracking clients lose their whole cache, and FT.CURSOR and EXEC after WATCH may fail.
 - A scan may return an element twice. Identifiers and cursors have other values.
-
-GOSSAMER_SEEDS=200 runs more seeds.
 """
 
 import contextlib
 import hashlib
 import itertools
-import os
 import random
 
 import pytest
 
 import gossamer
+from support.cases import seeds
 from support.systems.group_beside_server import Connection, MembersAsProcesses, MembersInKit, Session
 from support.wire import parse_info
 
-SEEDS = int(os.environ.get("GOSSAMER_SEEDS", "4"))
 RARE_CASES = (
     7,
     12,
@@ -479,14 +476,14 @@ def compare(seed, directory, start_members, events):
 
 @pytest.mark.sample(1)
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sorted({*range(SEEDS), *RARE_CASES}))
+@pytest.mark.parametrize("seed", sorted({*seeds(4, 40), *RARE_CASES}))
 def test_a_group_replies_as_one_server(seed, tmp_path):
     events = [Run.hand_over] * 3 + [Run.stop_or_start] * 6 + [Run.administer] * 2 + [Run.crash]
     compare(seed, tmp_path, lambda directives: MembersInKit(seed, directives), events)
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("seed", range(1, 2 + SEEDS // 20))
+@pytest.mark.parametrize("seed", [seed + 1 for seed in seeds(1, 3)])
 def test_processes_with_different_hash_seeds_reply_as_one_server(seed, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONHASHSEED", raising=False)
     compare(seed, tmp_path, MembersAsProcesses, [Run.hand_over] * 3 + [Run.stop_or_start] * 2)

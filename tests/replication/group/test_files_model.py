@@ -1,10 +1,9 @@
 """Random commands, file edits, restarts, replacements and rollbacks, against a model of docs/design/group.md.
 
 After each step the model says who may log in on each member, and what `doctor` must name. A user is a pair: whether it
-is on, and its passwords. GOSSAMER_SEEDS=200 runs more seeds.
+is on, and its passwords.
 """
 
-import os
 import random
 from types import SimpleNamespace
 
@@ -16,9 +15,9 @@ from gossamer.ops.common.system_nodes import InspectedServer
 from gossamer.ops.common.targets import Address
 from gossamer.ops.diagnosis.finding import Place
 from gossamer.ops.diagnosis.rules.group_file_risks import file_findings
+from support.cases import seeds
 from support.systems.group_files import CLOSED, GroupWithFiles
 
-SEEDS = int(os.environ.get("GOSSAMER_SEEDS", "3"))
 STEPS = 40
 USERS = ("user:ann", "user:bob")
 PASSWORDS = "1234"
@@ -207,9 +206,8 @@ ACTIONS = {
 }  # fmt: skip
 
 
-@pytest.mark.sample(1)
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(1, 20))
 def test_the_documented_rules_say_who_logs_in_and_doctor_names_every_difference(seed, tmp_path):
     run = Run(seed, tmp_path)
     steps = [*ACTIONS, *run.random.choices([*ACTIONS], [*ACTIONS.values()], k=STEPS - len(ACTIONS))]
