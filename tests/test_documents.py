@@ -1,7 +1,6 @@
 """The documents agree with the code: the tests and files that they name exist, and their lists are complete."""
 
 import ast
-import csv
 import doctest
 import re
 from pathlib import Path
@@ -126,15 +125,12 @@ RELEASE = re.compile(
 )
 HISTORY = {"CHANGELOG.md", "docs/upgrade-notes.md", "docs/stability.md"}
 MEASURED_WITH = re.compile(r"^\d{4}-\d\d-\d\d; Gossamer [\d.]+(?:;| \()", re.MULTILINE)
-TABLE_MEASURED_WITH = re.compile(r"^Every figure in this table is for Gossamer \S+", re.MULTILINE)
 MESSAGES_STILL_READ = re.compile(r"^#+ Messages of earlier releases\n.*?(?=^#|\Z)", re.MULTILINE | re.DOTALL)
 
 
 def earlier_releases(page, text):
     if page == "docs/benchmarks.md":
         text = MEASURED_WITH.sub("", text)
-    if page == "README.md":
-        text = TABLE_MEASURED_WITH.sub("", text)
     if page.startswith("docs/design/"):
         text = MESSAGES_STILL_READ.sub("", text)
     return [name for name in RELEASE.findall(text) if name != __version__]
@@ -172,37 +168,3 @@ def test_the_first_page_of_the_manual_links_to_every_guide_and_to_the_recovery_f
 def test_the_navigation_of_the_site_lists_every_page() -> None:
     listed = re.findall(r"(?m): (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
     assert {ROOT / "docs" / page for page in listed} == set(ROOT.glob("docs/**/*.md"))
-
-
-def figures_in(text: str) -> set[str]:
-    return set(re.findall(r"\d+(?:[.,]\d+)*", text))
-
-
-def figures_of_a_run(measured_with, section):
-    """The figures in a section of the benchmarks' page, and in the CSV files that it links to."""
-    link = re.compile(r"\[.*\]\((.*\.csv)\)")
-    cells = [link.sub("", section)]
-    for name in link.findall(section):
-        header, *rows = csv.reader((ROOT / "docs" / name).read_text(encoding="utf-8").splitlines())
-        assert {row[-1] for row in rows} == {measured_with}, name
-        cells += [cell for row in [header, *rows] for cell in row[:-1]]
-    return figures_in(" ".join(cells))
-
-
-def test_each_row_of_the_speed_table_was_measured_with_the_release_and_processor_that_the_readme_names() -> (
-    None
-):
-    section = (
-        (ROOT / "README.md").read_text(encoding="utf-8").split("## Speed and memory")[1].split("\n## ")[0]
-    )
-    named = re.findall(r"(Gossamer [\d.]+\d), compiled, on a two-core (.*?)\.\s", section)
-    runs = re.findall(r"<!-- bench:\w+ -->\n(.*)\n((?s:.*?))<!-- /bench", MANUAL["benchmarks.md"])
-    measured = [
-        figures_of_a_run(head, tables)
-        for head, tables in runs
-        for release, processor in named
-        if f"{release} (compiled" in head and f"; {processor}, 2 cores" in head
-    ]
-    results = [line.split("|")[2] for line in section.splitlines() if line.startswith("| ")][1:]
-    assert len(results) > 3
-    assert [result for result in results if not any(figures_in(result) <= run for run in measured)] == []

@@ -20,6 +20,8 @@ def test_a_release_has_the_tag_of_its_version_and_only_absolute_links(tmp_path):
     (tmp_path / "src/gossamer").mkdir(parents=True)
     for name in ("README.md", "pyproject.toml", "src/gossamer/__init__.py"):
         shutil.copy(ROOT / name, tmp_path / name)
+    with (tmp_path / "README.md").open("a", encoding="utf-8") as readme:
+        readme.write("![The monitor](docs/images/monitor-terminal.png)\n")
     with pytest.raises(SystemExit, match="the tag is v0.0.1"):
         prepare(tmp_path, URL, "v0.0.1")
     prepare(tmp_path, URL, tag := f"v{__version__}")

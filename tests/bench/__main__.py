@@ -264,6 +264,7 @@ def run_footprint(
             output,
             "footprint",
             report.provenance(servers, "one run"),
+            footprint.summary(rows),
             report.Table("footprint", footprint.HEADER, rows),
             report.Table("footprint-limited", footprint.LIMITED_HEADER, limited),
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 import re
+import statistics
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -266,6 +267,23 @@ def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], li
     ]
     cells += [*(f"+{cost:.0%}" for cost in forks), f"{returned:.0%} ({shape.removal.split()[0]})"]
     return cells, [f"{shape.name}: {what}" for what, is_missed in bounds.items() if is_missed], servers
+
+
+def beside_better_peer(cells: Sequence[str]) -> list[float]:
+    """Gossamer's share of the leaner peer's bytes per key, for those cells of that column which have a peer."""
+    rows = [[int(size.replace(",", "")) for size in cell.split(" / ")] for cell in cells]
+    return [ours / min(peers) for ours, *peers in rows if peers]
+
+
+def summary(rows: Sequence[Sequence[str]]) -> str:
+    ratios = beside_better_peer([row[HEADER.index("bytes per key")] for row in rows])
+    if not ratios:
+        return "No peer has these types."
+    mean, lost = statistics.geometric_mean(ratios), sum(ratio > 1 for ratio in ratios)
+    return (
+        f"In the {len(ratios)} data sets that a peer can store, Gossamer needs **{mean:.2f}** "
+        f"of the better peer's bytes per key (geometric mean), and more than that peer in {lost}."
+    )
 
 
 def growth_under_limit_mb(name: str, command: Sequence[str], phases: Sequence[tuple[str, int]]) -> float:
