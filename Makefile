@@ -25,17 +25,14 @@ JOBS ?= $(if $(filter file,$(origin TESTS)),$(if $(filter full,$(TIER)),8,$(if $
 # On macOS, a process that has used the system's libraries cannot safely fork.
 WORKERS = $(if $(filter Linux,$(shell uname -s)),--workers $(JOBS),-n $(JOBS) --dist loadfile --no-loadscope-reorder)
 MYPY_CACHE ?= $(VENV)/.mypy-cache
-INPUTS ?= 1000000
-EXAMPLES ?= 1000
-STATES ?= 100000
-CYCLES ?= 200
-RUNS ?=
-SECONDS ?= 20
-PARALLEL ?= 2
-SEQUENCES ?= 300
-SEEDS ?= 5000
-SEED := $(shell date +%s)
+# small or full. It chooses only how many cases and rounds run. Tests are small, as in CI; campaigns are full.
+SIZE :=
+# Tests use 0, as in CI; campaigns at full size draw a new one.
+SEED :=
+MINUTES :=
 ARGS ?=
+TEST_SIZE = --size $(or $(SIZE),small)
+TEST_SEED = $(addsuffix =$(or $(SEED),$(GOSSAMER_TEST_SEED),0),GOSSAMER_TEST_SEED PYTHONHASHSEED)
 # Lints and formats the JavaScript (biome.json).
 biome = $(if $(CI)$(shell command -v npx),npx --yes @biomejs/biome@2.6.11 $(1),@echo "gossamer: skipping the JavaScript, which needs npm")
 
@@ -119,7 +116,7 @@ list_targets = sed -nE 's/^\#\#@ (.*)/\1:/p; s/^([a-z-]+):.*\#\# (.*)/  make \1\
 help: ## list the everyday targets
 	@$(list_targets) | sed -n '2,/^[A-Z]/{/^ /p;}'
 
-help-all: ## also list the simulators, fuzzers, campaigns, benchmarks and release steps
+help-all: ## also list the targets for campaigns and releases
 	@$(list_targets)
 
 setup: $(STAMPS)/installed ## make .venv with the gossamer command in it, hot modules compiled
@@ -145,12 +142,12 @@ down: ## stop what `make up` started
 	@BIN=$(BIN) $(if $(wildcard $(BIN)/python),$(call locked,servers)) tools/down $(PORT) $(DATA_WORD)
 
 test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/libraries,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the quick tests, which need no other program; TESTS=... runs all tests in those files, MODE=interpreted the sources
-	@env GOSSAMER_TEST_MODE=$(MODE) $(if $(filter interpreted,$(MODE)),PYTHONPATH="$(CURDIR)/src") \
-		$(BIN)/python -m pytest $(WORKERS) $(if $(TIER),--tier $(TIER)) $(TESTS) $(ARGS)
+	@env GOSSAMER_TEST_MODE=$(MODE) $(TEST_SEED) $(if $(filter interpreted,$(MODE)),PYTHONPATH="$(CURDIR)/src") \
+		$(BIN)/python -m pytest $(WORKERS) $(if $(TIER),--tier $(TIER)) $(TEST_SIZE) $(TESTS) $(ARGS)
 
-test-all: ## run every test; those that need Redis, Valkey or another absent program are skipped
-	@status=0; for tier in quick full timing; do $(MAKE) test TIER=$$tier || status=$$?; done; \
-		$(MAKE) test TIER=interpreted MODE=interpreted || status=$$?; exit $$status
+test-all: ## run every case of every test; those that need Redis, Valkey or another absent program are skipped
+	@status=0; for tier in quick full timing; do $(MAKE) test TIER=$$tier SIZE=$(or $(SIZE),full) || status=$$?; done; \
+		$(MAKE) test TIER=interpreted MODE=interpreted SIZE=$(or $(SIZE),full) || status=$$?; exit $$status
 
 CHECKS := check-style check-narrowing check-linux check-darwin check-win32 check-layers
 .PHONY: $(CHECKS)
@@ -197,211 +194,26 @@ clean: ## remove what was built; .venv, data and the build's cache stay
 distclean: clean ## remove .venv too
 	rm -rf $(VENV)
 
-##@ Simulators
-.PHONY: crash replication quorum-simulator sentinels clusters shards scale
+##@ Campaigns and releases
+.PHONY: campaign proof dist coverage screenshots
 
-crash: setup $(STAMPS)/test-tools ## load every state that a power failure can leave, fail every file operation; STATES=... ARGS="--seed 1"
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
-
-replication: setup $(STAMPS)/test-tools ## simulate replication under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --mutants)
-
-quorum-simulator: setup $(STAMPS)/test-tools ## simulate durability quorum under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.quorum.campaign --seeds $(if $(filter file,$(origin SEEDS)),20000,$(SEEDS)) $(ARGS)
-
-sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"
-	@PYTHONPATH=tests $(BIN)/python -m sim.sentinel.campaign --seeds $(SEEDS) $(ARGS)
-
-clusters: setup $(STAMPS)/test-tools ## simulate clusters under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.mutants)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.cluster.migrations)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.migrations --atomic)
-
-shards: setup $(STAMPS)/test-tools ## search and time series on several shards beside one server, while slots move and primaries die; ARGS="--seed 17 --runs 1"
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m campaigns.shards.run $(ARGS)
-
-scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes that lose many primaries at once; ARGS="--shards 100 --killed 10"
-	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
-
-##@ Fuzzers
-.PHONY: fuzz fuzz-c fuzz-json fuzz-search packets payloads hostile
-
-fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)
-
-fuzz-search: setup $(STAMPS)/test-tools ## a million damaged search queries; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m fuzz.query_fuzz --inputs $(INPUTS) $(ARGS)
-
-fuzz-json: setup $(STAMPS)/test-tools ## a million damaged JSON documents and paths; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m fuzz.json_fuzz --inputs $(INPUTS) $(ARGS)
-
-fuzz-c: $(STAMPS)/libraries $(STAMPS)/test-tools ## the Lua codecs, vector kernels and socket calls beside their definitions, under AddressSanitizer; RUNS=... SEED=...
-	@echo "seed $(SEED)"; FUZZ_ROUNDS=$(or $(RUNS),100000) FUZZ_SEED=$(SEED) PYTHON=$(BIN)/python tools/asan --without-mypyc -q \
-		tests/engine/test_lua_codecs.py tests/engine/test_lua_bridge.py tests/base/test_simd.py \
-		tests/server/test_socket_calls.py $(ARGS)
-
-packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)
-
-payloads: setup $(STAMPS)/test-tools ## restore a million damaged payloads and libraries, use those accepted; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m fuzz.payload_fuzz --inputs $(INPUTS) $(ARGS)
-
-hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in every repl-diskless-load mode; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m fuzz.hostile_campaign --inputs $(if $(filter file,$(origin INPUTS)),100000,$(INPUTS)) $(ARGS)
-
-##@ Comparisons with Redis and Valkey
-.PHONY: conformance campaign states conversions shells
-
-conformance: setup $(STAMPS)/test-tools ## compare every command group with the real servers, regenerate docs/reference/compatibility.md; SEQUENCES=...
-	@PYTHONPATH=tests $(BIN)/python -m conformance.report --sequences $(SEQUENCES) \
-		--write docs/reference/compatibility.md $(ARGS)
-	@PYTHONPATH=tests $(BIN)/python -m conformance.command_page
-
+CAMPAIGN = PYTHONPATH=tests $(BIN)/python -m campaigns.start
 # Some systems export the host's name as NAME.
 campaign_name := $(if $(filter command line,$(origin NAME)),$(NAME))
-campaign: $(if $(campaign_name),$(STAMPS)/venv,setup $(STAMPS)/test-tools) ## long random comparison with the real servers, every cut of an AOF; EXAMPLES=... ARGS="-k zsets"; NAME=... runs another campaign, NAME=list lists them
-ifneq ($(campaign_name),)
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.catalog '$(campaign_name)'
+include tools/former-targets.mk
+
+campaign: $(if $(filter list names,$(campaign_name)),$(STAMPS)/venv,$(if $(former_target),,setup $(STAMPS)/test-tools)) ## run the simulator, fuzzer, fault campaign or benchmark NAME=...; NAME=list lists them; SIZE=small, SEED=... or ARGS=...
+ifneq ($(former_target),)
+	@$(MAKE) $(former_target)
 else
-	@GOSSAMER_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -q -s tests/conformance \
-		tests/persistence/test_aof_damage.py tests/cluster/test_commands.py tests/cluster/test_captured_packets.py $(ARGS)
+	@$(CAMPAIGN) $(if $(SIZE),--size $(SIZE)) $(if $(SEED),--seed $(SEED)) '$(campaign_name)' $(ARGS)
 endif
 
-# A campaign that has no target of its own (tests/campaigns/catalog.py).
-program-%: setup $(STAMPS)/test-tools
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m $* $(ARGS)
-
-states: setup $(STAMPS)/test-tools ## every client state with every event that ends it, beside a real server; ARGS="--peer valkey-server"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.states $(ARGS)
-
-conversions: setup $(STAMPS)/test-tools ## convert 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.conversions $(ARGS)
-
-shells: setup $(STAMPS)/test-tools ## 600 requests in every output format through gossamer cli, redis-cli and valkey-cli; ARGS="--program redis-cli"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
-
-##@ Campaigns on real processes
-.PHONY: toolbox transfers embedded kill memory-limit chaos partitions quorum queues maintenance pods kubernetes drop-in
-
-toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
-
-transfers: setup $(STAMPS)/test-tools ## a backup and a restore of five minutes each, through a throttled local S3 server
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.slow_transfers $(ARGS)
-
-embedded: setup $(STAMPS)/test-tools ## kill the openers and the server of gossamer.open(), look for acknowledged writes; ARGS="--rounds 20"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.embedded_kills $(ARGS)
-
-kill: setup $(STAMPS)/test-tools ## kill -9 a server under load, look for acknowledged writes; CYCLES=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.kill_cycles --cycles $(CYCLES) $(ARGS)
-
-memory-limit: setup $(STAMPS)/test-tools ## saves, rewrites and a full sync at 75% of a memory limit, under overwrites; needs root; ARGS="--megabytes 4096"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.memory_limit $(ARGS)
-
-chaos: setup $(STAMPS)/test-tools ## trees of Gossamer, Redis and Valkey under load, cuts and kills; RUNS=... SECONDS=... PARALLEL=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.chaos --runs $(or $(RUNS),100) --seconds $(SECONDS) --parallel $(PARALLEL) $(ARGS)
-
-partitions: setup $(STAMPS)/test-tools ## cut real networks between nodes or Sentinels, servers and clients, beside Redis; RUNS=... ARGS="--seed 7"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.partitions --runs $(or $(RUNS),5) --parallel $(PARALLEL) $(ARGS)
-
-quorum: setup $(STAMPS)/test-tools ## faults on `durability quorum` under Cluster, Sentinel and group-members, with a history checker; RUNS=300 faults each, ARGS="--mode async"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.quorum.run --faults $(or $(RUNS),300) --parallel $(PARALLEL) $(ARGS)
-
-queues: setup $(STAMPS)/test-tools ## RQ, Celery and BullMQ behind nginx while a group's primary is killed; RUNS=20 kills each, ARGS="--library rq"
-	@tools/install-peers nginx
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.queues.run --kills $(or $(RUNS),20) $(ARGS)
-
-maintenance: setup $(STAMPS)/test-tools ## upgrade, restart and replace a group's members and rotate its password, under writes; needs haproxy and npm; ARGS="--job restart --megabytes 10"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.maintenance.run $(ARGS)
-
-pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
-
-kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on three real Kubernetes nodes, under a writing client; ARGS="--variants sentinel"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.kubernetes.run $(ARGS)
-
-drop-in: setup $(STAMPS)/test-tools ## switch compose files under podman, and Debian's unit under systemd, to Gossamer and back; needs make peers; ARGS="--wheel FILE --only shell"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.drop_in.run $(ARGS)
-
-##@ Benchmarks
-.PHONY: bench bench-browse bench-modules bench-embedded kit failovers reshards moves cluster-costs cluster-figures scaling slopes
-
-bench: setup $(STAMPS)/test-tools ## speed, memory, restart and recovery times beside Redis and Valkey, about an hour; ARGS="--rows sessions" narrows it
-	@if command -v micromamba >/dev/null; then tools/install-peers etcd; fi
-	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
-
-bench-browse: setup $(STAMPS)/test-tools ## gossamer browse on five million keys: time to the first rows, slowest command, memory; ARGS="--keys 200000"
-	@PYTHONPATH=tests $(BIN)/python -m bench.browse $(ARGS)
-
-bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), and on three shards, about 8 minutes; ARGS="shards --sizes 20000"
-	@PYTHONPATH=tests $(BIN)/python -m bench.modules $(ARGS)
-
-kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
-	@PYTHONPATH=tests $(BIN)/python -m bench.kit_times $(ARGS)
-
-bench-embedded: setup $(STAMPS)/test-tools ## measure gossamer.open() beside diskcache
-	@PYTHONPATH=tests $(BIN)/python -m bench.embedded_times
-
-failovers: setup $(STAMPS)/test-tools ## time failovers of our Sentinels and of redis-sentinel side by side; RUNS=... ARGS="--server valkey-server"
-	@PYTHONPATH=tests $(BIN)/python -m bench.failover_times --runs $(or $(RUNS),20) $(ARGS)
-
-reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and its effect on client latency; ARGS="--server valkey-server-9"
-	@PYTHONPATH=tests $(BIN)/python -m bench.reshard_times $(ARGS)
-
-moves: setup $(STAMPS)/test-tools ## move a cluster to Valkey and back while clients write; ARGS="--megabytes 1000"
-	@PYTHONPATH=tests $(BIN)/python -m bench.move_times $(ARGS)
-
-cluster-costs: setup $(STAMPS)/test-tools ## measure what Cluster costs a server, a command and a key; ARGS="--only commands,memory"
-	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_costs $(ARGS)
-
-cluster-figures: setup $(STAMPS)/test-tools ## measure failovers, migrations and partitions of clusters beside Redis and Valkey; RUNS=... ARGS="--only 26,28"
-	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_figures --runs $(or $(RUNS),100) $(ARGS)
-
-scaling: setup $(STAMPS)/test-tools ## measure every command at N and 4N, print what grows faster than on redis-server; ARGS="--only zadd"
-	@PYTHONPATH=tests $(BIN)/python -m scaling $(ARGS)
-
-slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of each operation that creates and frees objects; ARGS="--only watches"
-	@PYTHONPATH=tests $(BIN)/python -m scaling.slopes $(ARGS)
-
-##@ Before a release
-.PHONY: dist platforms installs versions lower-bounds test-interpreted asan coverage screenshots proof
+proof: setup $(STAMPS)/test-tools ## run the campaigns that this release has not passed yet, and record them; MINUTES=... ARGS="--only chaos,cluster"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)
 
 dist: $(STAMPS)/dist-tools ## build the source archive, the plain wheel and a compiled manylinux wheel in dist/; needs micromamba
 	@$(BIN)/python -m buildtools.dist $(ARGS)
-
-platforms: setup $(STAMPS)/test-tools $(STAMPS)/dist-tools ## install and try the wheels; run on Arm (qemu) and Windows (Wine); build for macOS; ARGS="--only arm"
-	@PYTHONPATH=tests:. $(BIN)/python -m campaigns.platforms.run $(ARGS)
-
-installs: install-wheel install-commit ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
-
-.PHONY: install-wheel install-commit
-install-wheel: setup
-	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
-
-# pip makes a partial clone. If its source is shallow, git 2.39 then starts processes without end.
-install-commit: $(STAMPS)/venv
-	@if [ ! -e .git ]; then echo "gossamer: this is no clone, so there is no commit to install"; \
-	elif [ "$$(git rev-parse --is-shallow-repository)" = true ]; then \
-		echo "gossamer: pip cannot install from a shallow clone; run: git fetch --unshallow" >&2; exit 1; \
-	else GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"; fi
-
-versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
-	@$(BIN)/python tools/try_versions.py $(ARGS)
-
-lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every dependency, and test each feature that uses it; needs micromamba
-	@tools/install-peers seaweedfs
-	@$(BIN)/python tools/try_lower_bounds.py
-
-test-interpreted: setup ## repeat the tests from the sources, as on a machine without a C compiler, Redis or Valkey
-	@for tier in quick full timing; do tools/without-peers $(MAKE) test TIER=$$tier MODE=interpreted; done
-
-asan: JOBS = $(if $(filter file,$(origin TESTS)),6,0)
-asan: $(STAMPS)/libraries $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
-	@export PYTHON=$(BIN)/python; status=0; \
-		tools/asan $(WORKERS) $(if $(TIER),-m 'not peers and not timing') $(TESTS) $(ARGS) || status=$$?; \
-		$(if $(TIER),tools/asan --tier timing $(TESTS) $(ARGS) || test $$? = 5 || status=1;) exit $$status
 
 # The probe needs Python 3.14, whatever .venv has. Like `asan`, the whole suite has its timing tier last and alone.
 coverage: TIER =
@@ -421,5 +233,39 @@ screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor and 
 	@PYTHONPATH=tests $(BIN)/python -m support.web.screenshots $(ARGS)
 	@PYTHONPATH=tests $(BIN)/python -m support.web.browse_screenshots
 
-proof: setup $(STAMPS)/test-tools ## every simulator, fuzzer, campaign and benchmark at full size on one commit, some hours; ARGS="--only chaos,pods"; resumable
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(ARGS)
+# The programs of the campaigns that have these names (tests/campaigns/catalog.py).
+.PHONY: fuzz-c installs install-wheel install-commit versions lower-bounds test-interpreted asan
+
+fuzz-c: $(STAMPS)/libraries $(STAMPS)/test-tools
+	@seed=$(or $(SEED),$$(date +%s)); echo "seed $$seed"; \
+		FUZZ_ROUNDS=$(or $(RUNS),100000) FUZZ_SEED=$$seed PYTHON=$(BIN)/python tools/asan --without-mypyc -q --size full \
+		tests/engine/test_lua_codecs.py tests/engine/test_lua_bridge.py tests/base/test_simd.py \
+		tests/server/test_socket_calls.py $(ARGS)
+
+installs: install-wheel install-commit
+
+install-wheel: setup
+	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
+
+# pip makes a partial clone. If its source is shallow, git 2.39 then starts processes without end.
+install-commit: $(STAMPS)/venv
+	@if [ ! -e .git ]; then echo "gossamer: this is no clone, so there is no commit to install"; \
+	elif [ "$$(git rev-parse --is-shallow-repository)" = true ]; then \
+		echo "gossamer: pip cannot install from a shallow clone; run: git fetch --unshallow" >&2; exit 1; \
+	else GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"; fi
+
+versions: $(STAMPS)/venv
+	@$(BIN)/python tools/try_versions.py $(ARGS)
+
+lower-bounds: $(STAMPS)/venv
+	@tools/install-peers seaweedfs
+	@$(BIN)/python tools/try_lower_bounds.py
+
+test-interpreted: setup
+	@for tier in $(call given,TIER,quick full timing); do tools/without-peers $(MAKE) test TIER=$$tier MODE=interpreted SIZE=$(or $(SIZE),full); done
+
+asan: JOBS = $(if $(filter file,$(origin TESTS)),6,0)
+asan: $(STAMPS)/libraries $(STAMPS)/test-tools
+	@export PYTHON=$(BIN)/python $(TEST_SEED); status=0; \
+		tools/asan $(WORKERS) $(if $(TIER),-m 'not peers and not timing') $(if $(SIZE),$(TEST_SIZE)) $(TESTS) $(ARGS) || status=$$?; \
+		$(if $(TIER),tools/asan --tier timing $(if $(SIZE),$(TEST_SIZE)) $(TESTS) $(ARGS) || test $$? = 5 || status=1;) exit $$status

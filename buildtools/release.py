@@ -1,12 +1,21 @@
 """Prepares a checkout for the wheels of a release: `python -m buildtools.release REPOSITORY_URL TAG`.
 
-Refuses a tag that is not the version. The package index shows the README without the repository, so its links become
-absolute, and the metadata gets the repository's address.
+Refuses a tag that is not the version, and a release whose proof has a failed or missing campaign. The package index
+shows the README without the repository, so its links become absolute, and the metadata gets the repository's address.
 """
 
+import os
 import re
+import subprocess
 import sys
 from pathlib import Path
+
+
+def require_proof(root: Path) -> None:
+    """This needs the Git history, to compare the source with that of the commit in the record."""
+    command = [sys.executable, "-m", "campaigns.proof", "--check"]
+    if subprocess.call(command, cwd=root, env={**os.environ, "PYTHONPATH": "tests"}):
+        raise SystemExit("run `make proof`, and commit its record before the tag")
 
 
 def prepare(root: Path, repository: str, tag: str) -> None:
@@ -31,4 +40,5 @@ def prepare(root: Path, repository: str, tag: str) -> None:
 
 
 if __name__ == "__main__":
+    require_proof(Path())
     prepare(Path(), *sys.argv[1:])

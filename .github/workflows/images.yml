@@ -66,6 +66,9 @@ jobs:
       TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the release step looks up the commit of the proof
+      - run: python3 -m buildtools.release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
       - uses: azure/setup-helm@v5
       - uses: actions/download-artifact@v8
         with:

@@ -27,7 +27,7 @@ jobs:
           python-version: "3.15"
       - run: make setup .venv/.stamps/test-tools PYTHON=python3.15
       - run: .venv/bin/python tests/campaigns/platforms/tour.py
-      - run: make test-all MODE=compiled JOBS=3 ARGS="-q -m 'not peers'"
+      - run: make test-all GOSSAMER_TEST_REALISTIC=1 MODE=compiled JOBS=3 ARGS="-q -m 'not peers'"
 
   windows:
     runs-on: windows-2025

@@ -18,8 +18,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [crash, replication, quorum-simulator, sentinels, clusters, fuzz-c, asan, test-all, test-interpreted, versions]
+        name: [crash, replication, quorum-simulator, sentinels, clusters, fuzz-c, asan, suite, test-interpreted, versions]
     uses: ./.github/workflows/debian.yml
     with:
-      command: bash .ci/run peers && make ${{ matrix.target }}
+      command: bash .ci/run peers && make campaign NAME=${{ matrix.name }}
       minutes: 300

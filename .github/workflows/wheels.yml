@@ -22,6 +22,8 @@ jobs:
         machine: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, macos-15-intel]
     steps:
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the release step looks up the commit of the proof
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
@@ -38,6 +40,8 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # the release step looks up the commit of the proof
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"

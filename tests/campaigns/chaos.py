@@ -523,9 +523,9 @@ def show(counts: Counter[str]) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Mixed replication trees under load and faults.")
-    parser.add_argument("--runs", type=int, default=1)
+    parser.add_argument("--runs", type=int, default=100)
     parser.add_argument("--seconds", type=float, default=20.0)
-    parser.add_argument("--parallel", type=int, default=1)
+    parser.add_argument("--parallel", type=int, default=2)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
     parser.add_argument(
         "--kinds", default=f"{GOSSAMER},{REDIS},{VALKEY}", help="kinds of servers, with commas"

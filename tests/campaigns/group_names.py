@@ -8,6 +8,7 @@ that another serves all acknowledged writes.
 
 from __future__ import annotations
 
+import argparse
 import json
 import subprocess
 import sys
@@ -311,11 +312,16 @@ SCENARIOS = {
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("scenarios", nargs="*", help=f"by default all: {', '.join(SCENARIOS)}")
+    names = parser.parse_args().scenarios or list(SCENARIOS)
+    if unknown := [name for name in names if name not in SCENARIOS]:
+        parser.error(f"unknown: {', '.join(unknown)}")
     enter("campaigns.group_names")
     sources = Path(tempfile.mkdtemp()) / "nsswitch.conf"
     sources.write_text("passwd: files\nhosts: files\n")  # so that a missing name is "no such name"
     run_tool("mount", "--bind", str(sources), "/etc/nsswitch.conf")
-    for name in sys.argv[1:] or SCENARIOS:
+    for name in names:
         group = NamedGroup()
         try:
             SCENARIOS[name](group)

@@ -203,10 +203,12 @@ def difference(real: Result, own: Result) -> str:
     return "\n".join(list(difflib.unified_diff(before, after, "theirs", "ours", lineterm="", n=2))[:40])
 
 
-def one_by_one(program: str, servers: tuple[ServerProcess, ServerProcess], directory: Path) -> Iterator[str]:
+def one_by_one(
+    program: str, servers: tuple[ServerProcess, ServerProcess], directory: Path, count: int | None
+) -> Iterator[str]:
     """Every request in every form, piped, and in a terminal, in processes of their own; yields what differs."""
     ports = [["-p", str(server.port)] for server in servers]
-    lines = REQUESTS.read_text().splitlines()
+    lines = REQUESTS.read_text().splitlines()[:count]
     for form in (*FORMS, None):
         where = f"{program} {'in a terminal' if form is None else ' '.join(form)}"
         empty(*servers)
@@ -227,11 +229,13 @@ def one_by_one(program: str, servers: tuple[ServerProcess, ServerProcess], direc
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", choices=sorted(SERVERS), action="append")
+    parser.add_argument("--requests", type=int, help="only the first so many")
+    chosen = parser.parse_args()
     differences = 0
     with tempfile.TemporaryDirectory() as directory:
-        for program in parser.parse_args().program or sorted(SERVERS):
+        for program in chosen.program or sorted(SERVERS):
             with equal_servers(program) as servers:
-                for text in one_by_one(program, servers, Path(directory)):
+                for text in one_by_one(program, servers, Path(directory), chosen.requests):
                     differences += 1
                     print(text, flush=True)
     print(f"{differences} differences")

@@ -27,7 +27,6 @@ IN_TEXT = (
     ("route browse", "src/gossamer/web/browse/page.py", r'"(/[a-z]*)"'),
     ("metric", "src/gossamer/ops/screens/metrics.py", r'metrics\.add\(\s*"(\w+)"'),
     ("variable", "src/gossamer/**/*.py", r'"((?:GOSSAMER|REDISCLI)_[A-Z_]+)"'),
-    ("make", "Makefile", r"(?m)^([a-z-]+):.*## "),
 )
 
 
@@ -106,12 +105,20 @@ def chart_values(values, path=""):
             yield from chart_values(value, f"{path}{name}.")
 
 
+def make_targets(root):
+    """Also those that the help no longer lists."""
+    text = "\n".join((root / name).read_text("utf-8") for name in ("Makefile", "tools/former-targets.mk"))
+    rules = re.findall(r"(?m)^([a-z][a-z -]*):(?!=)", text.replace("\\\n", " "))
+    return {name for rule in rules for name in rule.split()}
+
+
 def interface(root):
     facts = {*python_names(), *command_line()}
     facts |= {f"directive {name}" for each in DIRECTIVES for name in (each.name, each.alias) if name}
     facts |= {f"metric {name}" for name in (metrics.GAUGES | metrics.COUNTERS).values()}
     facts |= {f"route browse /{view}" for view in import_module("gossamer.web.browse.page").VIEWS}
     facts |= set(chart_values(yaml.safe_load((root / "deploy/helm/gossamer/values.yaml").read_text("utf-8"))))
+    facts |= {f"make {name}" for name in make_targets(root)}
     for kind, files, pattern in IN_TEXT:
         for path in root.glob(files):
             facts |= {f"{kind} {name}" for name in re.findall(pattern, path.read_text("utf-8"))}

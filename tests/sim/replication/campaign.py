@@ -72,8 +72,7 @@ def campaign(first: int, seeds: int, parallel: int) -> list[str]:
 def run_mutants(names: list[str], parallel: int) -> list[str]:
     """Print the table; the mutants that were not detected."""
     if build.compiled():
-        print("mutants are made of the sources: run this with PYTHONPATH=src")
-        return []
+        sys.exit("mutants are made from the sources: use PYTHONPATH=src:tests, or --sound-only")
     with ProcessPoolExecutor(parallel) as pool:
         detections = list(pool.map(detect, names, [range(MUTANT_SEEDS)] * len(names)))
     return print_detections(detections, MUTANT_SEEDS)

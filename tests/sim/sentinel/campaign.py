@@ -110,11 +110,13 @@ def main() -> int:
         "--mutant", "--variant", choices=[*MUTANTS, *RARELY_CAUGHT], default="", help="with --seed: a mutant"
     )
     arguments.add_argument("--mutants", "--broken", action="store_true", help="the mutants only")
+    arguments.add_argument("--sound-only", action="store_true", help="leave the mutants out")
     options = arguments.parse_args()
     if options.seed is not None:
         return replay(options.seed, options.mutant)
     problems = [] if options.mutants else campaign(options.first, options.seeds)
-    problems += run_mutants()
+    if not options.sound_only:
+        problems += run_mutants()
     return 1 if problems else 0
 
 

@@ -38,6 +38,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from campaigns.not_run import not_run
 from support.servers import wait_until
 
 CLONE_NEWNET: Final = 0x40000000
@@ -81,7 +82,7 @@ def enter(module: str) -> None:
         return
     command = unshare_command()
     if command is None:
-        raise SystemExit("this needs network namespaces: root or user namespaces, and unshare, ip and nft")
+        not_run("it needs network namespaces: root or user namespaces, and unshare, ip and nft")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     inner = subprocess.Popen(
         [*command, sys.executable, "-m", module, *sys.argv[1:]],
