@@ -22,9 +22,12 @@ from bench.footprint import added_bytes, take_snapshot
 from bench.generator import NUMBER, PASS, SERIAL, UNIFORM, Run, drive, text
 from bench.machine import SUBJECT, BenchmarkServer
 from bench.stalls import longest_wait_ms
+from campaigns.not_run import leave_out
 
 SIZES = ["1", "10"]
 BOUND_MS = 25
+DROPPING, FLUSHING = "dropping it", "FLUSHALL ASYNC with such an index"
+OWN_BOUNDS_MS = {DROPPING: 10, FLUSHING: 10}
 PARTIAL = Path(__file__).resolve().parents[2] / "build" / "pauses.md"
 OPTIONS = "--repl-diskless-sync yes --repl-diskless-sync-delay 0"
 VALUE_BYTES = (1000, 2500, 4000)
@@ -78,7 +81,10 @@ class Results:
             f"{event} at {size} GB: a pause of {wait:.0f} ms"
             for event, waits in self.pauses.items()
             for (size, name), wait in waits.items()
-            if name == SUBJECT and wait > BOUND_MS and event != NOISE and not event.endswith(", fork")
+            if name == SUBJECT
+            and wait > OWN_BOUNDS_MS.get(event, BOUND_MS)
+            and event != NOISE
+            and not event.endswith(", fork")
         ]
 
 
@@ -274,19 +280,28 @@ class Trial:
 
     # -- search -------------------------------------------------------------------------------------------
 
-    def index(self, dropping: str = "FT.DROPINDEX text") -> None:
+    def index(self) -> None:
         count = int(min(self.gigabytes, 1) * 500_000)
         document = f"HSET doc:{SERIAL} body a{UNIFORM}-b{UNIFORM}-words-in-all tag {UNIFORM} n {NUMBER}"
-        self.send([document], count, count)
-        with self.watching(f"building an index of {count:,} documents"):
+
+        def build() -> None:
             self.call(*"FT.CREATE text PREFIX 1 doc: SCHEMA body TEXT tag TAG n NUMERIC".split())
             wait_for(lambda: not self.figure("everything", "search_number_of_indexes_building"))
+
+        def free(event: str, *command: str) -> None:
+            with self.watching(event, self.settling_s):
+                self.call(*command)
+                wait_for(lambda: not self.figure("everything", "search_memory_pending_release"))
+                self.wait_for_freeing()
+
+        self.send([document], count, count)
+        with self.watching(f"building an index of {count:,} documents"):
+            build()
         with self.watching("rewriting its documents"):
             self.send([document], count, count, pipeline=16)
-        with self.watching("dropping it", self.settling_s):
-            self.call(*dropping.split())
-            wait_for(lambda: not self.figure("everything", "search_memory_pending_release"))
-            self.wait_for_freeing()
+        free(DROPPING, "FT.DROPINDEX", "text")
+        build()
+        free(FLUSHING, "FLUSHALL", "ASYNC")
 
     def graph(self) -> None:
         count = max(3000, int(min(self.gigabytes, 1) * 20_000))
@@ -341,19 +356,20 @@ def add_arguments(parser: argparse.ArgumentParser, words: Callable[[str], list[s
 
 def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> list[str]:
     results = Results(list(commands), ["0.1"] if chosen.quick else chosen.gigabytes)
-    missed = []
+    is_complete = True
     for size in results.sizes:
         if (
             min(available_bytes(), shutil.disk_usage(tempfile.gettempdir()).free)
             < float(size) * 1.3e9 + AVAILABLE_LEAST_BYTES
         ):
-            missed.append(f"pauses at {size} GB: this machine has too little memory or disk space")
+            leave_out(f"pauses at {size} GB: this machine has too little memory or disk space")
+            is_complete = False
             continue
         for name, command in commands.items():
             measure(name, command, size, results)
         if size == results.sizes[0]:
             measure_search(commands[SUBJECT], size, results)
     print(report.in_full([results.provenance(), *results.tables()]))
-    if output is not None and not missed:
+    if output is not None and is_complete:
         report.publish(output, "pauses", results.provenance(), *results.tables())
-    return missed + results.missed_bounds()
+    return results.missed_bounds()
