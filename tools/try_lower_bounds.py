@@ -7,8 +7,10 @@ tests/support/library_uses.py names the tests. Each must pass without being skip
 is hidden: a feature that has a fallback may never reach the library.
 """
 
+import argparse
 import re
 import runpy
+import shutil
 import subprocess
 import sys
 import time
@@ -17,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from requirements import requirements
-from try_versions import ROOT, find_python, run
+from try_versions import ROOT, find_python, not_run, run
 
 PLACE = ROOT / "build" / "lower-bounds"
 TABLE = runpy.run_path(str(ROOT / "tests/support/library_uses.py"))
@@ -87,6 +89,10 @@ def uses_of(bounds: dict[str, str], extra: str = "") -> list[Any]:
 
 
 def main() -> None:
+    argparse.ArgumentParser(description=__doc__).parse_args()
+    if shutil.which("micromamba") is None:
+        not_run("micromamba is not installed")
+    subprocess.run([ROOT / "tools" / "install-peers", "seaweedfs"], check=True)
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     extras = [name for name in project["optional-dependencies"] if name not in TABLE["FOR_DEVELOPERS"]]
     together = oldest_bounds(extras)

@@ -4,7 +4,9 @@ Each environment is a virtual environment under build/versions, and runs the sou
 not on PATH comes from conda-forge, by micromamba. Arguments name the environments to run; the default is all.
 """
 
+import argparse
 import os
+import runpy
 import shutil
 import subprocess
 import sys
@@ -14,6 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+not_run = runpy.run_path(str(ROOT / "tests/campaigns/not_run.py"))["not_run"]
+one_of = runpy.run_path(str(ROOT / "tests/campaigns/arguments.py"))["one_of"]
 PLACE = ROOT / "build" / "versions"
 
 # What depends on the client library; and with it, what depends on pytest and Python.
@@ -60,7 +64,7 @@ def find_python(version: str) -> str:
         if shutil.which(program) and subprocess.run([program, "-V"], capture_output=True).returncode == 0:
             return program
     if shutil.which("micromamba") is None:
-        sys.exit(f"neither python{version} nor micromamba is on PATH")
+        not_run(f"neither python{version} nor micromamba is on PATH")
     create = ["micromamba", "create", "--quiet", "--yes", "--prefix", str(prefix), "--channel", "conda-forge"]
     subprocess.run([*create, f"python={version}"], check=True)
     return f"{prefix}/bin/python"
@@ -91,9 +95,15 @@ def try_environment(name: str, base_python: str) -> bool:
 
 
 def main() -> None:
-    names = sys.argv[1:] or list(ENVIRONMENTS)
-    if not set(names) <= set(ENVIRONMENTS):
-        sys.exit(f"the environments are: {' '.join(ENVIRONMENTS)}")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "names",
+        nargs="*",
+        type=one_of(ENVIRONMENTS),
+        default=list(ENVIRONMENTS),
+        help=", ".join(ENVIRONMENTS),
+    )
+    names = parser.parse_args().names
     pythons = {version: find_python(version) for version in {ENVIRONMENTS[name][0] for name in names}}
     with ThreadPoolExecutor(2) as pool:
         passed = list(pool.map(lambda name: try_environment(name, pythons[ENVIRONMENTS[name][0]]), names))

@@ -25,12 +25,14 @@ from bench import (
     speed,
     stalls,
 )
+from bench.bounds import conclude
 from bench.bursts import part as burst_part
 from bench.bursts import sustained
 from bench.commands import part as command_part
 from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 from bench.misses import part as miss_part
+from campaigns.not_run import leave_out, not_run
 
 USUAL_PARTS = (
     "production",
@@ -135,12 +137,14 @@ def main() -> None:
     narrowed = narrowed or chosen.pipeline != ["1", "16"] or chosen.gigabytes != pauses.SIZES or chosen.alone
     output = OUTPUT if chosen.write or not narrowed else None
     missed: list[str] = []
+    failed: list[str] = []
     if set(chosen.only) & ({*USUAL_PARTS, "commands", "further"} - {"misses"}) and (
         SUBJECT not in commands or len(commands) < 2
     ):
-        raise SystemExit("This compares Gossamer with Redis or Valkey: see tools/install-peers.")
+        not_run("this compares Gossamer with Redis or Valkey: see tools/install-peers")
     if "group" in chosen.only and not chosen.rows and not etcd.PROGRAM.exists():
-        raise SystemExit("The part `group` needs etcd: run `tools/install-peers etcd`.")
+        leave_out("the part `group` needs etcd: run `tools/install-peers etcd`")
+        chosen.only.remove("group")
     if "production" in chosen.only:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
@@ -164,9 +168,13 @@ def main() -> None:
         missed += recovery.run(chosen, commands, output)
     for part, bursts in (("bursts", burst_part.BURSTS), ("sustained", sustained.BURSTS)):
         if part in chosen.only:
-            missed += burst_part.run(part, named(chosen.rows, bursts), chosen, commands, output)
+            its_missed, its_failed = burst_part.run(
+                part, named(chosen.rows, bursts), chosen, commands, output
+            )
+            missed, failed = missed + its_missed, failed + its_failed
     if "commands" in chosen.only:
-        missed += command_part.run(chosen, commands, output)
+        its_missed, its_failed = command_part.run(chosen, commands, output)
+        missed, failed = missed + its_missed, failed + its_failed
     output = OUTPUT if chosen.write else None
     if "further" in chosen.only:
         run_further(chosen, commands, output)
@@ -184,8 +192,7 @@ def main() -> None:
         run_durability(chosen, commands, output)
     if "replication" in chosen.only:
         run_replication(chosen, commands, keys, output)
-    if missed:
-        raise SystemExit("\n  ".join(["missed bounds:", *missed]))
+    conclude(missed, failed)
 
 
 def named(words: list[str], rows: tuple) -> list:

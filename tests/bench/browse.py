@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import argparse
 import os
+import shutil
 import tempfile
 import time
 from pathlib import Path
 
+from bench.bounds import conclude
 from bench.machine import machine_description, two_cores
+from campaigns.not_run import not_run
+from campaigns.prerequisites import require_servers
 from support.servers import ServerProcess
 from support.tools.tool_runs import succeed
 from support.web.browse import Browse, Tab
@@ -21,6 +25,7 @@ from support.web.browser import Browser
 FIRST_ROWS_LIMIT_S = 1.0
 COMMAND_LIMIT_MS = 10.0
 MEMORY_LIMIT_BYTES = 200 << 20
+FEWEST_KEYS = 51_000  # the console warns only of a hash with over 10,000 fields
 FILL_HASH = "for i = ARGV[1], ARGV[2] do redis.call('HSET', KEYS[1], 'field:' .. i, 'value ' .. i) end"
 SHARES = {"session": 0.5, "cache:page": 0.3, "user": 0.2}
 VIEWS = (
@@ -69,7 +74,12 @@ def main():
     settings = (
         "--enable-debug-command yes --repl-diskless-sync-delay 0 --slowlog-log-slower-than 1000".split()
     )
-    missed = []
+    if arguments.keys < FEWEST_KEYS:
+        parser.error(f"--keys must be at least {FEWEST_KEYS}")
+    require_servers(arguments.server)
+    if not (shutil.which("chromium") or shutil.which("chromium-browser")):
+        not_run("Chromium is not installed")
+    missed, failed = [], []
 
     def report(name, seconds, limit_s=FIRST_ROWS_LIMIT_S):
         slowest_ms, command = slowest_command(server)
@@ -126,11 +136,10 @@ def main():
             measure(AFTER_THE_SCAN)
             print(f"\nCPU time of the browse process: {cpu_seconds(page.process.pid):.1f} s")
             if scan["state"] != "running" and scan["keys"] != server.value("DBSIZE"):
-                missed.append("a complete scan")
+                failed.append(f"the scan found {scan['keys']:,} keys, which is not all")
             if page.peak_memory_bytes() > MEMORY_LIMIT_BYTES:
                 missed.append("memory")
-    print(f"Over a limit: {'; '.join(missed)}" if missed else "All within the limits.")
-    return bool(missed)
+    conclude(missed, failed)
 
 
 def cpu_seconds(pid):
@@ -140,4 +149,4 @@ def cpu_seconds(pid):
 
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    main()

@@ -1,7 +1,7 @@
 """The overhead of Cluster mode, each figure beside its target: `make cluster-costs`.
 
     PYTHONPATH=tests python -m bench.cluster_costs                  all, some minutes of a quiet machine
-    PYTHONPATH=tests python -m bench.cluster_costs --only slot      those whose name has that word
+    PYTHONPATH=tests python -m bench.cluster_costs --only slot      one of them
 
 Owns: the measurements. Large clusters are simulated instead (sim/cluster/scale.py).
 """
@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import gc
 import resource
-import shutil
 import socket
 import statistics
 import subprocess
@@ -22,9 +21,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from bench.bounds import conclude
 from bench.loading import strings
 from bench.machine import BenchmarkServer, cpu_ns, two_cores
 from bench.speed import KEYSPACE, Test, take_run
+from campaigns.arguments import some_of
+from campaigns.not_run import leave_out
+from campaigns.prerequisites import absent_servers
 from gossamer.base import build
 from gossamer.base.clock import ManualClock
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
@@ -159,7 +162,8 @@ def commands(rounds: int = 7) -> Iterator[Line]:
     real: dict[str, float] = {}
     with tempfile.TemporaryDirectory() as folder:
         for kind in ("redis-server", "gossamer"):
-            if kind != "gossamer" and shutil.which(kind) is None:
+            if absent_servers(kind):
+                leave_out(f"{kind} is not installed")
                 continue
             file = Path(folder) / f"{kind}.conf"
             file.write_text(ONE_NODE)
@@ -306,7 +310,8 @@ def idle(seconds: int = 10) -> Iterator[Line]:
 def ping_rates(seconds: int = 20) -> Iterator[Line]:
     rates = {}
     for kind in ("redis-server", "valkey-server", "gossamer"):
-        if kind != "gossamer" and shutil.which(kind) is None:
+        if absent_servers(kind):
+            leave_out(f"{kind} is not installed")
             continue
         with ClusterOfProcesses([kind], shards=3, replicas=1) as cluster:
             time.sleep(3)
@@ -380,20 +385,25 @@ FIGURES: Final[dict[str, Callable[[], Iterator[Line]]]] = {
 }
 
 
-def main() -> int:
+def main() -> None:
     arguments = argparse.ArgumentParser(description="Measure what Cluster costs.")
-    arguments.add_argument("--only", default="", help="names, with commas: " + ", ".join(FIGURES))
+    arguments.add_argument(
+        "--only",
+        type=some_of(FIGURES),
+        default=list(FIGURES),
+        help="names, with commas: " + ", ".join(FIGURES),
+    )
     options = arguments.parse_args()
     gc.disable()
     print(f"Gossamer {build.mode()}\n  {'':<66}{'asked':>16}  measured")
-    missed = 0
-    for name, figures in FIGURES.items():
-        if not options.only or name in options.only.split(","):
-            for line in figures():
-                print(line, flush=True)
-                missed += not line.holds
-    return 1 if missed else 0
+    missed, failed = [], []
+    for name in options.only:
+        for line in FIGURES[name]():
+            print(line, flush=True)
+            if not line.holds:  # the number of modules does not depend on the machine
+                (failed if name == "modules" else missed).append(line.what)
+    conclude(missed, failed)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -15,14 +15,16 @@ from __future__ import annotations
 
 import argparse
 import os
-import sys
 import time
 import traceback
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from bench import cluster_routes, cluster_successions, cluster_troubles
-from bench.cluster_measures import FULL_RUNS, Measure, Size
+from bench.bounds import conclude
+from bench.cluster_measures import FULL_RUNS, REAL, Measure, Size
+from campaigns.arguments import some_of
+from campaigns.prerequisites import require_servers
 from gossamer.base import build
 from support.network import namespaces
 
@@ -52,10 +54,10 @@ FIGURES: Final[dict[int, Figure]] = {
 
 
 def numbers(text: str) -> list[int]:
-    return [int(word) for word in text.split(",")]
+    return list(map(int, some_of(list(map(str, FIGURES)))(text)))
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument(
         "--runs", type=int, default=FULL_RUNS, help="failovers of each kind; all else in proportion"
@@ -64,6 +66,7 @@ def main() -> int:
         "--only", type=numbers, default=[*FIGURES], help="numbers of figures, as in the report"
     )
     wanted = parser.parse_args()
+    require_servers(*REAL)
     if os.environ.get(namespaces.ENTERED) or namespaces.unshare_command() is not None:
         namespaces.enter("bench.cluster_figures")
     size = Size(wanted.runs)
@@ -71,7 +74,7 @@ def main() -> int:
     share = min(1.0, wanted.runs / FULL_RUNS)
     estimate_s = sum(figure.least_s + share * (figure.full_s - figure.least_s) for figure in chosen.values())
     print(f"gossamer: {build.mode()}; about {estimate_s / 60:.0f} minutes", flush=True)
-    broken = 0
+    missed, failed = [], []
     for number, figure in chosen.items():
         began_s = time.monotonic()
         try:
@@ -79,15 +82,15 @@ def main() -> int:
         except (AssertionError, OSError, RuntimeError, StopIteration) as error:
             traceback.print_exc()
             measures = []
-            broken += 1
+            failed.append(figure.title)
             print(f"{number:3}  BROKEN  {figure.title}: {type(error).__name__}: {error}", flush=True)
         print(f"{number:3}  {figure.title} ({time.monotonic() - began_s:.0f} s)")
         for measure in measures:
-            broken += not measure.holds()
+            if not measure.holds():  # a measure without a unit counts lost writes, stale reads and the like
+                (missed if measure.unit else failed).append(f"{measure.make}, {measure.what}")
             print("    ", measure.text(), flush=True)
-    print(f"{broken} of the bounds are broken" if broken else "everything is as asked")
-    return 1 if broken else 0
+    conclude(missed, failed)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

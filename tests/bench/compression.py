@@ -11,7 +11,6 @@ import itertools
 import json
 import random
 import subprocess
-import sys
 import time
 import zlib
 from collections.abc import Callable, Iterator, Sequence
@@ -20,9 +19,13 @@ from pathlib import Path
 from statistics import geometric_mean, median
 
 from bench import report
+from bench.bounds import conclude
 from bench.generator import SERIAL, SKEWED, UNIFORM, drive
 from bench.loading import send_all
 from bench.machine import SUBJECT, BenchmarkServer, chosen_commands, two_cores
+from campaigns.arguments import one_of
+from campaigns.not_run import not_run
+from campaigns.prerequisites import require_programs
 from support.samples.records import task_message
 from support.servers import wait_until
 from support.wire import Argument, encode
@@ -61,13 +64,14 @@ class Rows:
 
 
 def package_records() -> list[dict[str, str]]:
+    require_programs("apt-cache")
     text = subprocess.run(["apt-cache", "dumpavail"], capture_output=True, check=True).stdout.decode()
     lines = (
         [line.split(": ", 1) for line in block.split("\n") if ": " in line] for block in text.split("\n\n")
     )
     records = [dict(pairs) for pairs in lines if pairs]
     if len(records) < 10_000:
-        sys.exit("The benchmark needs Debian's package index: run apt-get update.")
+        not_run("the benchmark needs Debian's package index: run apt-get update")
     random.Random(1).shuffle(records)
     return records
 
@@ -266,16 +270,21 @@ def measure_misses(rows: Rows, commands: Commands, texts: list[bytes], total_byt
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("parts", nargs="*", default=PARTS, help=", ".join(PARTS))
+    parser.add_argument("parts", nargs="*", type=one_of(PARTS), default=PARTS, help=", ".join(PARTS))
     parser.add_argument("--megabytes", type=int, default=500, help="of values; the queue has twice as much")
     parser.add_argument("--turns", type=int, default=3)
-    parser.add_argument("--write", action="store_true", help=f"publish the rows in {PAGE.name}")
+    extent = parser.add_mutually_exclusive_group()
+    extent.add_argument("--quick", action="store_true", help="only the first rows of the part memory")
+    extent.add_argument("--write", action="store_true", help=f"publish the rows in {PAGE.name}")
     options = parser.parse_args()
-    if unknown := set(options.parts) - set(PARTS):
-        parser.error(f"there is no part {unknown.pop()}")
     commands, records, rows = chosen_commands([]), package_records(), Rows()
+    if len(commands) < 2:
+        not_run("this compares Gossamer with Redis or Valkey: see tools/install-peers")
     texts = [json.dumps(record).encode() for record in records]
     total_bytes = options.megabytes * 10**6
+    if options.quick:
+        stored(rows, commands, "records", sets(texts, total_bytes), COMPRESSED, [])
+        conclude(rows.missed)
     if "memory" in options.parts:
         measure_memory(rows, commands, records, total_bytes)
     if "speed" in options.parts:
@@ -289,8 +298,7 @@ def main() -> None:
             servers = [stack.enter_context(started(*each, [])).description() for each in commands.items()]
         measured_with = report.provenance(servers, f"{options.megabytes} MB of values")
         report.publish(PAGE, "compression", measured_with, report.Table("compression", HEADER, rows.cells))
-    if rows.missed:
-        sys.exit(f"compression: goals missed: {'; '.join(rows.missed)}")
+    conclude(rows.missed)
 
 
 if __name__ == "__main__":

@@ -6,9 +6,9 @@ It needs Linux, where a process can read another's CPU clock. The exit status is
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import socket
-import sys
 import tempfile
 import time
 from functools import partial
@@ -17,7 +17,8 @@ import diskcache
 import redis
 
 import gossamer
-from bench.kit_times import CALLS, missed, ratio, row
+from bench.bounds import conclude
+from bench.kit_times import BATCHES, CALLS, missed, ratio, row
 from gossamer.base import build
 
 VALUE = b"x" * 100
@@ -30,7 +31,7 @@ def clock_with(process_id: int):
     return lambda: time.process_time() + time.clock_gettime(other)
 
 
-def measure(place: str, runner: asyncio.Runner) -> None:
+def measure(place: str, runner: asyncio.Runner, batches: int) -> None:
     with (
         gossamer.open(f"{place}/store", appendfsync="everysec") as db,
         redis.Redis(unix_socket_path=db.socket_path) as plain,
@@ -49,7 +50,7 @@ def measure(place: str, runner: asyncio.Runner) -> None:
         get = partial(cache.get, "key:0")
 
         def compare(what, bound, ours, theirs, calls=CALLS):
-            row(what, ratio(ours, theirs, clock, calls), bound)
+            row(what, ratio(ours, theirs, clock, batches, calls), bound)
 
         def get_bare():
             bare.sendall(b"*2\r\n$3\r\nGET\r\n$5\r\nkey:0\r\n")
@@ -81,15 +82,19 @@ def measure(place: str, runner: asyncio.Runner) -> None:
             partial(db.hgetall, "record"),
             partial(cache.get, "record"),
         )
+        assert db.get("a") == VALUE and db.hgetall("record") == record
+        assert int(db.get("n")) == cache.get("n") == batches * CALLS
         runner.run(async_db.aclose())
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--batches", type=int, default=BATCHES, help="of each comparison")
+    batches = parser.parse_args().batches
     print(f"{build.mode()}\n{'beside diskcache':58} {'measured':>12}   bound")
     with tempfile.TemporaryDirectory() as place, asyncio.Runner() as runner:
-        measure(place, runner)
-    if missed:
-        sys.exit(f"above the bound: {'; '.join(missed)}")
+        measure(place, runner, batches)
+    conclude(missed)
 
 
 if __name__ == "__main__":

@@ -21,11 +21,12 @@ from __future__ import annotations
 import argparse
 import math
 import random
-import sys
 import threading
 import time
 from typing import Final
 
+from bench.bounds import conclude
+from campaigns.prerequisites import require_servers
 from gossamer.base import build
 from support.servers import ServerProcess
 from support.systems.sentinels import SentinelGroup, wait_for_write
@@ -96,13 +97,14 @@ def percentile(times: list[float], share: float) -> float:
     return sorted(times)[math.ceil(share * len(times)) - 1]
 
 
-def main(argv: list[str] | None = None) -> int:
+def main(argv: list[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runs", type=int, default=20, help="of each make")
     parser.add_argument("--server", default="redis-server", help="what they watch")
     parser.add_argument("--down-after", type=int, default=1000, help="milliseconds")
     parser.add_argument("--seed", type=int, default=1)
     wanted = parser.parse_args(argv)
+    require_servers(*MAKES, wanted.server)
     rng = random.Random(wanted.seed)
     runs: dict[str, list[Run]] = {make: [] for make in MAKES}
     for number in range(wanted.runs):
@@ -126,9 +128,12 @@ def main(argv: list[str] | None = None) -> int:
         lost = f"{sum(run.lost for run in found)}, {max(run.lost for run in found)}"
         print(f"{names[make]:24} " + " ".join(f"{figure:8.2f}" for figure in figures) + f"   {lost}")
     theirs, ours = ([run.seconds for run in runs[make]] for make in MAKES)
-    is_worse = any(percentile(ours, share) > 1.05 * percentile(theirs, share) for share in (0.5, 0.99))
-    return 1 if is_worse else 0
+    conclude(
+        f"p{share * 100:.0f} is over 5% above that of redis-sentinel"
+        for share in (0.5, 0.99)
+        if percentile(ours, share) > 1.05 * percentile(theirs, share)
+    )
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -11,7 +11,7 @@ from collections import Counter
 import fakeredis
 import pytest
 
-BATCHES = 15
+MOST_BATCHES = 15
 TESTS = 20
 NAMES = ("test_empty", "test_ours", "test_theirs")
 
@@ -41,7 +41,6 @@ def fake_client():
 
 pytestmark = [
     pytest.mark.parametrize("repeat", range(TESTS)),
-    pytest.mark.parametrize("batch", range(BATCHES)),
     pytest.mark.parametrize("body", BODIES),
 ]
 
@@ -61,8 +60,12 @@ def test_theirs(body, batch, repeat, fake_client):
 class Timer:
     """A plugin that adds up each batch's time, with setup and teardown."""
 
-    def __init__(self):
+    def __init__(self, batches):
+        self.batches = range(batches)
         self.times = Counter()
+
+    def pytest_generate_tests(self, metafunc):
+        metafunc.parametrize("batch", self.batches)
 
     def pytest_collection_modifyitems(self, items):
         items.sort(key=lambda item: (item.callspec.params["body"], item.callspec.params["batch"]))
@@ -75,13 +78,13 @@ class Timer:
         self.times[given["body"], given["batch"], item.originalname] += time.process_time() - began
 
     def ratio(self, body):
-        batches = ([self.times[body, batch, name] for name in NAMES] for batch in range(BATCHES))
+        batches = ([self.times[body, batch, name] for name in NAMES] for batch in self.batches)
         return statistics.median((ours - empty) / (theirs - empty) for empty, ours, theirs in batches)
 
 
-def measure():
+def measure(batches):
     """The ratio for each body."""
-    timer = Timer()
+    timer = Timer(min(batches, MOST_BATCHES))
     arguments = [__file__, "--noconftest", "-c", "/dev/null", "-p", "no:cacheprovider", "-p", "no:terminal"]
     arguments += [
         "-o",

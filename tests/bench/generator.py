@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.machine import BenchmarkServer, two_cores
+from campaigns.prerequisites import require_programs
 from gossamer.resp.requests import request_bytes
 
 # Placeholders; each becomes twelve digits.
@@ -43,6 +44,7 @@ def compiled(source: Path, name: str, *flags: str) -> Path:
     if not target.exists() or target.stat().st_mtime < source.stat().st_mtime:
         target.parent.mkdir(exist_ok=True)
         built = target.with_suffix(f".{os.getpid()}")  # another run may be using the target
+        require_programs("cc")
         if subprocess.run(["cc", "-O2", source, "-o", built, *flags], check=False).returncode:
             raise SystemExit("The benchmarks need Linux, a C compiler and OpenSSL's headers (libssl-dev).")
         built.replace(target)

@@ -10,10 +10,7 @@ misses, of the kernel's work, or of work that a timer starts; `make bench` measu
 from __future__ import annotations
 
 import argparse
-import shutil
-import subprocess
 import sys
-import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
@@ -23,10 +20,10 @@ from statistics import geometric_mean
 from bench.callgrind import Counts, preloaded_library
 from bench.instruction_rows import Row, all_rows
 from bench.instruction_runs import count_rows
-from support.released_sources import RELEASED_COMMITS
+from campaigns.prerequisites import require_programs
+from campaigns.releases import PREVIOUS_RELEASE, install_of
 from support.servers import PACKAGE_ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 ROW_LIMIT = 1.05
 MEAN_LIMIT = 1.01
 FIGURES = ("instructions", "system_calls")
@@ -56,30 +53,6 @@ class Comparison:
     def growth_by_function(self) -> list[str]:
         grown = (self.new.by_function - self.old.by_function).most_common(FUNCTIONS_SHOWN)
         return [f"{count / self.row.request_count:+19.0f} in {function}" for function, count in grown]
-
-
-def git(*words: str) -> bytes:
-    result = subprocess.run(["git", *words], cwd=ROOT, capture_output=True, check=False)
-    if result.returncode:
-        sys.exit(f"git {' '.join(words)}: {result.stderr.decode(errors='replace').strip()}")
-    return result.stdout
-
-
-def install_of(name: str) -> Path:
-    """The directory with the package of a release or a commit, which is built once; or the directory `name`."""
-    if Path(name, "gossamer").is_dir():
-        return Path(name).resolve()
-    commit = git("rev-parse", "--verify", f"{RELEASED_COMMITS.get(name, name)}^{{commit}}").decode()[:8]
-    install = ROOT / "build" / "releases" / commit
-    if not install.exists():
-        print(f"building {name} into {install}", flush=True)
-        install.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=install.parent) as sources:
-            subprocess.run(["tar", "-x", "-C", sources], input=git("archive", commit), check=True)
-            pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
-            subprocess.run([*pip, "--target", f"{sources}/installed", sources], check=True)
-            Path(sources, "installed").rename(install)
-    return install
 
 
 def compare(old_install: Path, new_install: Path, rows: Sequence[Row]) -> tuple[list[Comparison], list[str]]:
@@ -134,27 +107,31 @@ def report(comparisons: Sequence[Comparison]) -> list[str]:
     return exceeded
 
 
+def rows_named(text: str) -> list[Row]:
+    words = text.lower().split(",")
+    if rows := [row for row in all_rows() if any(word in row.name.lower() for word in words)]:
+        return rows
+    raise argparse.ArgumentTypeError(f"no row has one of the words {text}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     what = "a release, a commit, or a directory from `pip install --no-deps --target`"
-    parser.add_argument("old", nargs="?", default=next(iter(RELEASED_COMMITS)), help=f"{what} (%(default)s)")
+    parser.add_argument("old", nargs="?", default=PREVIOUS_RELEASE, help=f"{what} (%(default)s)")
     parser.add_argument("new", nargs="?", default=str(PACKAGE_ROOT), help="the same (the installed checkout)")
-    parser.add_argument("--rows", default="", help="only rows whose name has one of these words, with commas")
+    parser.add_argument(
+        "--rows", type=rows_named, default="", help="only rows whose name has one of these words, with commas"
+    )
     chosen = parser.parse_args()
-    words = chosen.rows.lower().split(",")
-    rows = [row for row in all_rows() if any(word in row.name.lower() for word in words)]
-    if not rows:
-        sys.exit(f"no row has one of the words {chosen.rows}")
-    if not shutil.which("valgrind"):
-        sys.exit("Valgrind is not installed (on Debian: apt-get install valgrind)")
+    require_programs("valgrind")
     preloaded_library()
     installs = install_of(chosen.old), install_of(chosen.new)
     for install in installs:
         if not any(install.glob("gossamer__mypyc.*")):
             sys.exit(f"{install} has no compiled Gossamer")
-    comparisons, failures = compare_twice(*installs, rows)
+    comparisons, failures = compare_twice(*installs, chosen.rows)
     failures += report(comparisons) if comparisons else ["no row was compared"]
     if failures:
         sys.exit("\n".join(f"FAILED {failure}" for failure in failures))

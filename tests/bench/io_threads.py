@@ -22,7 +22,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench import report
+from bench.bounds import conclude
 from bench.machine import SUBJECT, BenchmarkServer, chosen_commands
+from campaigns.not_run import not_run
 from support.servers import packaged_program
 
 OUTPUT = Path(__file__).resolve().parents[2] / "docs" / "benchmarks.md"
@@ -196,9 +198,11 @@ def estimate(command: list[str], turns: int) -> str:
     )
 
 
-def run_with_generator(server: BenchmarkServer, command: str, connections: int, depth: int) -> Run:
+def run_with_generator(
+    server: BenchmarkServer, command: str, connections: int, depth: int, requests: int
+) -> Run:
     program = packaged_program("redis-server-8.8", "benchmark") or "redis-benchmark"
-    count = 60_000 * (1 if depth == 1 else 8)
+    count = requests * (1 if depth == 1 else 8)
     options = f"-p {server.port} -t {command} -c {connections} -P {depth} -n {count} -r 100000 -d 100 --csv"
     cpu_ns = server.cpu_ns()
     output = subprocess.run([program, *options.split()], check=True, capture_output=True, text=True).stdout
@@ -216,12 +220,19 @@ def busy_processes(count: int) -> Iterator[None]:
 
 
 def shared_row(
-    alone: BenchmarkServer, threaded: BenchmarkServer, load: tuple[str, int, int, int], turns: int
+    alone: BenchmarkServer,
+    threaded: BenchmarkServer,
+    load: tuple[str, int, int, int],
+    turns: int,
+    requests: int,
 ) -> list[str]:
     command, connections, depth, busy = load
     with busy_processes(busy):
         pairs = [
-            [run_with_generator(server, command, connections, depth) for server in (threaded, alone)]
+            [
+                run_with_generator(server, command, connections, depth, requests)
+                for server in (threaded, alone)
+            ]
             for _ in range(turns)
         ]
     ours, single = zip(*pairs, strict=True)
@@ -236,27 +247,37 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--bursts", type=int, default=61, help="of each server in each row")
     parser.add_argument("--pairs", type=int, default=21, help="of runs of redis-benchmark in each row")
+    parser.add_argument(
+        "--requests", type=int, default=60_000, help="in such a run; eight times as many if pipelined"
+    )
+    parser.add_argument(
+        "--quick", action="store_true", help="only the last row of bursts and the first other row"
+    )
     parser.add_argument("--server", action="append", default=[], metavar="NAME=COMMAND")
     parser.add_argument("--write", action="store_true", help=f"write the results to {OUTPUT.name}")
     chosen = parser.parse_args()
+    if min(chosen.bursts, chosen.pairs) < 2:
+        parser.error("a spread needs at least 2 bursts and 2 pairs")
     commands = chosen_commands(chosen.server)
     threads = len(os.sched_getaffinity(0))
     if len(commands) < 2 or threads < 2:
-        raise SystemExit("This needs two cores, and Redis or Valkey: see tools/install-peers.")
+        not_run("this needs two cores, and Redis or Valkey: see tools/install-peers")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     ours = [(SUBJECT, 1), (SUBJECT, threads)]
     peers = [(name, count) for name in commands if name != SUBJECT for count in PEER_THREADS]
     burst_rows, shared_rows = [], []
     with started(commands, ours + peers) as servers:
         descriptions = [servers[name, 1].description() for name in commands]
-        for command, size, count in BURSTS:
+        for command, size, count in BURSTS[-1:] if chosen.quick else BURSTS:
             runs = measure_bursts(servers, command, size, count, chosen.bursts)
             value = "100 B" if size == 100 else f"{size // 1000} KB"
             burst_rows.append(burst_row(f"{command} {value}, {count:,} connections", runs, threads))
             print(*burst_rows[-1], sep="  |  ", flush=True)
     with started(commands, ours) as servers:
-        for load in SHARED_LOADS:
-            shared_rows.append(shared_row(servers[ours[0]], servers[ours[1]], load, chosen.pairs))
+        for load in SHARED_LOADS[:1] if chosen.quick else SHARED_LOADS:
+            shared_rows.append(
+                shared_row(servers[ours[0]], servers[ours[1]], load, chosen.pairs, chosen.requests)
+            )
             print(*shared_rows[-1], sep="  |  ", flush=True)
     blocks = [
         report.Table("io-threads", BURST_HEADER, burst_rows),
@@ -269,8 +290,7 @@ def main() -> None:
         report.publish(OUTPUT, "io-threads", report.provenance(descriptions, options), *blocks)
     missed = [row[0] for row in burst_rows if float(row[1]) < PEER_BOUND]
     missed += [row[0] for row in shared_rows if float(row[1]) < SHARED_BOUND]
-    if missed:
-        raise SystemExit("\n  ".join(["missed bounds:", *missed]))
+    conclude(missed)
 
 
 if __name__ == "__main__":

@@ -22,6 +22,8 @@ import redis
 import gossamer
 import gossamer.fakeredis
 from bench import fixture_times
+from bench.bounds import conclude
+from campaigns.prerequisites import require_servers
 from gossamer.base import build
 from gossamer.system.resources import resident_bytes
 from support.servers import start_peer
@@ -44,11 +46,12 @@ def ratio(
     ours: Callable[[], object],
     theirs: Callable[[], object],
     clock: Callable[[], float],
+    batches: int,
     calls: int = CALLS,
 ) -> float:
     """How much longer ours takes."""
     found = []
-    for _ in range(BATCHES):
+    for _ in range(batches):
         times = []
         for call in (ours, theirs):
             began = clock()
@@ -75,10 +78,10 @@ def row(what: str, measured: float, bound: float | None, unit: str = "x") -> Non
         missed.append(what)
 
 
-def measure_starts() -> None:
+def measure_starts(batches: int) -> None:
     first = [
         float(subprocess.run([sys.executable, "-c", FIRST_SERVER], capture_output=True, check=True).stdout)
-        for _ in range(5)
+        for _ in range(min(batches, 5))
     ]
     row("first server after `import redis`, CPU time", min(first) * 1000, 50, " ms")
     times = []
@@ -103,11 +106,11 @@ def measure_starts() -> None:
         server.stop()
 
 
-def measure_fakes() -> None:
+def measure_fakes(batches: int) -> None:
     def compare(what, bound, make_call, calls=CALLS):
         gc.collect()
         ours, theirs = make_call(gossamer.fakeredis), make_call(fakeredis)
-        row(f"{what}, beside fakeredis", ratio(ours, theirs, time.process_time, calls), bound)
+        row(f"{what}, beside fakeredis", ratio(ours, theirs, time.process_time, batches, calls), bound)
 
     def get(module):
         client = module.FakeRedis()
@@ -155,31 +158,34 @@ def measure_fakes() -> None:
     compare("the same while all clients are kept", None, keep, 5)
 
 
-def measure_fixtures() -> None:
-    for body, measured in fixture_times.measure().items():
+def measure_fixtures(batches: int) -> None:
+    for body, measured in fixture_times.measure(batches).items():
         row(f"redis_client and {body}, beside fakeredis", measured, 1.2)
 
 
-def measure_calls() -> None:
+def measure_calls(batches: int) -> None:
     with gossamer.Server() as server:
         inside, fake = calls_of(server.client()), calls_of(fakeredis.FakeRedis())
-        row("a call without a socket, beside fakeredis", ratio(inside, fake, time.process_time), 0.75)
+        row(
+            "a call without a socket, beside fakeredis", ratio(inside, fake, time.process_time, batches), 0.75
+        )
         with start_peer("redis:7.0") as peer:
             real = calls_of(redis.Redis(port=peer.port))
             threaded = calls_of(redis.Redis.from_url(server.url))
-            row("to a thread, beside redis-server", ratio(threaded, real, time.perf_counter), 1.4)
+            row("to a thread, beside redis-server", ratio(threaded, real, time.perf_counter, batches), 1.4)
             with gossamer.Server(process=True) as other:
-                apart = ratio(calls_of(other.client()), real, time.perf_counter)
+                apart = ratio(calls_of(other.client()), real, time.perf_counter, batches)
                 row("to a process of its own, beside redis-server", apart, 1.1)
 
 
-def measure_failovers(count: int) -> None:
+def measure_failovers(count: int) -> list[str]:
+    """Returns the failures."""
     began = time.process_time()
     stories = [fail_over(seed) for seed in range(count)]
     elapsed_s = time.process_time() - began
-    differing = sum(fail_over(seed) != stories[seed] for seed in range(min(count, 20)))
+    differing = [seed for seed in range(min(count, 20)) if fail_over(seed) != stories[seed]]
     row(f"{count} failovers of a cluster, CPU time", elapsed_s, count * 0.06, " s")
-    row("runs that differ with the same seed", differing, 0, "")
+    return [f"two failovers with seed {seed} differ" for seed in differing]
 
 
 def fail_over(seed: int) -> tuple[int, str]:
@@ -193,15 +199,14 @@ def fail_over(seed: int) -> tuple[int, str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description="measure the test kit beside fakeredis and redis-server")
     parser.add_argument("--failovers", type=int, default=1000)
+    parser.add_argument("--batches", type=int, default=BATCHES, help="of each comparison")
     options = parser.parse_args()
+    require_servers("redis-server")
     print(f"{build.mode()}\n{'':58} {'measured':>12}   bound")
-    measure_starts()
-    measure_fakes()
-    measure_fixtures()
-    measure_calls()
-    measure_failovers(options.failovers)
-    if missed:
-        sys.exit(f"above the bound: {'; '.join(missed)}")
+    for measure in (measure_starts, measure_fakes, measure_fixtures, measure_calls):
+        measure(options.batches)
+    failed = measure_failovers(options.failovers)
+    conclude(missed, failed)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from campaigns.not_run import leave_out
 from support.servers import ServerAbsent, ServerProcess, program_of
 
 REFERENCE = "redis-server"
@@ -78,6 +79,9 @@ def chosen_commands(overrides: Sequence[str]) -> dict[str, list[str]]:
     """Name -> command for Gossamer and every peer that is installed; NAME=COMMAND adds one or replaces it."""
     commands = {name: command for name, kinds in PEERS.items() if (command := first_installed(kinds))}
     chosen = dict(override.partition("=")[::2] for override in overrides)
+    for name in PEERS:
+        if name not in commands and name not in chosen:
+            leave_out(f"{name} is not installed")
     if SUBJECT not in chosen:
         chosen = {SUBJECT: shlex.join(program_of(SUBJECT)), **chosen}
     return {**{name: shlex.split(command) for name, command in chosen.items() if command}, **commands}

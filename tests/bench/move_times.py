@@ -20,6 +20,7 @@ import time
 
 import redis
 
+from campaigns.prerequisites import require_programs, require_servers
 from support.systems.clusters import ClusterOfProcesses
 
 WRITERS = 4
@@ -111,11 +112,14 @@ def main() -> int:
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--rate", type=int, default=2000, help="writes a second")
     parser.add_argument("--kinds", nargs=2, default=["gossamer", "valkey-server"])
+    parser.add_argument("--replicas", type=int, default=1, help="of each shard")
     wanted = parser.parse_args()
+    require_servers(*wanted.kinds)
+    require_programs("redis-benchmark")
     with (
         tempfile.TemporaryDirectory() as state,
-        ClusterOfProcesses(wanted.kinds[:1], replicas=1) as first,
-        ClusterOfProcesses(wanted.kinds[1:], replicas=1, join=False) as second,
+        ClusterOfProcesses(wanted.kinds[:1], replicas=wanted.replicas) as first,
+        ClusterOfProcesses(wanted.kinds[1:], replicas=wanted.replicas, join=False) as second,
     ):
         os.environ["XDG_STATE_HOME"] = state
         fill(first, wanted.megabytes)

@@ -23,6 +23,7 @@ from pathlib import Path
 
 from bench import report
 from bench.machine import REFERENCE, SUBJECT, VALKEY, BenchmarkServer
+from campaigns.not_run import leave_out
 from gossamer import __version__
 from gossamer.base.build import mode
 from gossamer.base.crc16 import key_slot
@@ -449,7 +450,8 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
     if unknown := set(chosen.jobs or ()) - set(GROUPS):
         raise SystemExit(f"unknown jobs: {', '.join(sorted(unknown))}")
     if REFERENCE not in commands:
-        raise SystemExit("The part `recovery` needs Redis: see tools/install-peers.")
+        leave_out("the part `recovery` needs Redis: see tools/install-peers")
+        return []
     line = "{:46} {:>10} {:>7} {:>10} {:>6} {:>5} {:>6} {:>7}".format
     print(line(*HEADER), flush=True)
     rows: list[Row] = []

@@ -14,6 +14,8 @@ import tempfile
 import threading
 import time
 
+from bench.bounds import conclude
+from campaigns.prerequisites import require_programs, require_servers
 from gossamer.base.crc16 import key_slot
 from support.systems.clusters import ClusterOfProcesses
 
@@ -97,6 +99,10 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--server", default="valkey-server")
     arguments = parser.parse_args()
+    if arguments.keys < SLOTS:
+        parser.error(f"--keys must be at least {SLOTS}, one for each slot")
+    require_servers(arguments.server)
+    require_programs("valkey-cli")
     with tempfile.TemporaryDirectory() as state, ClusterOfProcesses([arguments.server], shards=2) as cluster:
         os.environ["XDG_STATE_HOME"] = state
         fill(cluster, arguments.keys)
@@ -112,8 +118,9 @@ def main() -> None:
         reshard(cluster, 0, "gossamer", ["--no-atomic", "--max-latency", "5ms"])
         if arguments.server == "valkey-server-9":
             reshard(cluster, 1, "gossamer", ["--atomic"])
-    if ours_s > theirs_s:
-        sys.exit(f"slower than valkey-cli: {ours_s:.1f} s against {theirs_s:.1f} s")
+    conclude(
+        [f"slower than valkey-cli: {ours_s:.1f} s against {theirs_s:.1f} s"] if ours_s > theirs_s else []
+    )
 
 
 if __name__ == "__main__":

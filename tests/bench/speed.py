@@ -23,6 +23,7 @@ from dataclasses import dataclass, field
 from bench.loading import large_hash, large_list, large_set, large_zset, send_all
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, two_cores
 from bench.ratios import paired_median
+from campaigns.not_run import not_run
 from support.wire import encode
 
 KEYSPACE = 100_000
@@ -222,7 +223,7 @@ def take_run(
             send_all(client, test.prepare(requests))
     program = shutil.which("redis-benchmark") or shutil.which("valkey-benchmark")
     if program is None:
-        raise SystemExit("redis-benchmark is not installed (on Debian: apt-get install redis-tools)")
+        not_run("redis-benchmark is not installed (on Debian: apt-get install redis-tools)")
     options = ["-p", server.port, "-c", CLIENTS, "-n", requests, "-P", pipeline, "-r", KEYSPACE, "--csv"]
     what = list(test.command) or ["-t", test.name.lower()]
     audience = Audience(server, test.subscribers)

@@ -22,9 +22,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from bench.bounds import conclude
 from bench.report import provenance, table
 from campaigns.catalog import ROOT
-from campaigns.standby.link import Link
+from campaigns.prerequisites import require_servers
+from campaigns.standby.link import Link, require_tun
 from campaigns.standby.sites import Node, Site
 from campaigns.standby.tools import Timeline, Tool, is_following, status_of
 from support.network.namespaces import enter
@@ -271,7 +273,7 @@ def cell(name: str, figure: float) -> str:
     return f"{figure:,.2f}" if name.endswith("(s)") else f"{figure:,.0f}"
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(prog="make campaign NAME=bench-standby ARGS=...", description=__doc__)
     add = parser.add_argument
     add("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000])
@@ -286,6 +288,8 @@ def main() -> int:
     add("--logs", type=Path, default=ROOT / "build" / "standby")
     add("--verbose", action="store_true", help="print the timeline")
     options = parser.parse_args()
+    require_servers(options.server)
+    require_tun()
     enter("bench.standby")
     columns = {f"{keys:,} keys": measure(options, keys) for keys in options.keys}
     names = next(iter(columns.values()))
@@ -299,9 +303,8 @@ def main() -> int:
         missed += [f"{column}: {name}" for name, goal in GOALS.items() if figures.get(name, 0) >= goal]
         if figures["Writes a second"] < 0.98 * options.rate:
             missed.append(f"{column}: Writes a second")
-    print("".join(f"Goal missed at {each}\n" for each in missed), end="")
-    return 1 if missed else 0
+    conclude(missed)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

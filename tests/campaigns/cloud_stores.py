@@ -15,6 +15,7 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 
+from campaigns.prerequisites import require_moto, require_servers
 from gossamer.ops.stores.object_store import PART_BYTES
 from gossamer.ops.stores.stores import open_location
 from support.servers import ServerProcess, wait_until
@@ -24,6 +25,7 @@ from support.tools.data_path import AT_ONCE, at, data, do
 GOSSAMER = [sys.executable, "-m", "gossamer"]
 VALUE_BYTES = 1 << 20
 LIMIT_S = 300
+JOBS = ("check", "backup", "retention", "archive", "multipart", "wrong_container", "spellings")
 
 
 def run(*words, status=0):
@@ -35,24 +37,20 @@ def run(*words, status=0):
 class Jobs:
     """The jobs of one source. Each step gets a store of its own below `root`."""
 
-    def __init__(self, source, target, directory, root):
+    def __init__(self, source, target, directory, root, chosen):
+        self.chosen = chosen
         self.source, self.target, self.directory, self.root = source, target, directory, root
         self.key = ["--key-file", directory / "key"]
         self.changes = 0
 
     def pass_all(self, other_roots):
-        for step in (
-            Jobs.check,
-            Jobs.backup,
-            Jobs.retention,
-            Jobs.archive,
-            Jobs.multipart,
-            Jobs.wrong_container,
-        ):
+        for step in (getattr(Jobs, name) for name in JOBS if name != "spellings"):
             self.passes(step)
         self.passes(Jobs.spellings, other_roots)
 
     def passes(self, step, *arguments):
+        if step.__name__ not in self.chosen:
+            return
         started_s = time.monotonic()
         step(self, f"{self.root}/{step.__name__}", *arguments)
         print(f"passed  {self.root}  {step.__name__}  {time.monotonic() - started_s:.0f} s", flush=True)
@@ -151,8 +149,8 @@ class Jobs:
             assert "ContainerNotFound" in output or "NoSuchBucket" in output, output
 
 
-def try_azure(source, target, directory):
-    jobs = Jobs(source, target, directory, f"az://{ACCOUNT}/{CONTAINER}")
+def try_azure(source, target, directory, chosen):
+    jobs = Jobs(source, target, directory, f"az://{ACCOUNT}/{CONTAINER}", chosen)
     hosts = [f"{ACCOUNT}.{service}.core.windows.net" for service in ("blob", "dfs")]
     roots = [*(f"https://{host}/{CONTAINER}" for host in hosts), f"abfss://{CONTAINER}@{hosts[1]}"]
     with azurite(directory) as environment:
@@ -167,22 +165,25 @@ def try_azure(source, target, directory):
             jobs.passes(step)
 
 
-def try_google(source, target, directory):
+def try_google(source, target, directory, chosen):
+    require_moto()
     with google_imitation(directory) as environment:
         os.environ.update(environment)
-        Jobs(source, target, directory, f"gs://{CONTAINER}").pass_all([])
+        Jobs(source, target, directory, f"gs://{CONTAINER}", chosen).pass_all([])
 
 
 def main():
     providers = {"azure": try_azure, "google": try_google}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=providers)
-    only = parser.parse_args().only
+    parser.add_argument("--jobs", nargs="+", choices=JOBS, default=JOBS)
+    wanted = parser.parse_args()
+    require_servers("redis-server")
     for name in [
         name for name in os.environ if name.startswith(("AWS_", "AZURE_", "GOOGLE_", "SERVICE_ACCOUNT"))
     ]:
         del os.environ[name]
-    for name in [only] if only else providers:
+    for name in [wanted.only] if wanted.only else providers:
         with (
             tempfile.TemporaryDirectory(prefix="cloud-stores-") as directory,
             ServerProcess("redis-server", AT_ONCE) as source,
@@ -190,7 +191,7 @@ def main():
         ):
             os.environ["XDG_STATE_HOME"] = directory
             Path(directory, "key").write_text("ab" * 32)
-            providers[name](source, target, Path(directory))
+            providers[name](source, target, Path(directory), wanted.jobs)
     print("every job passed, and the restored data is equal")
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from bench.generator import NUMBER, drive, fill, text
 from bench.loads import ANY, EACH
 from bench.machine import BenchmarkServer
+from campaigns.not_run import not_run
 from support.servers import program_of, wait_until
 
 VALUE_BYTES = 1000
@@ -43,7 +44,10 @@ def control_group(limit_bytes):
     else:
         parent, limits = "/sys/fs/cgroup" + os.path.dirname(paths[""]), ("memory.max", "memory.swap.max")
     group = Path(parent, f"gossamer-limit-{os.getpid()}")
-    group.mkdir()
+    try:
+        group.mkdir()
+    except OSError as error:
+        not_run(f"this needs root and writable control groups: {error}")
     try:
         (group / limits[0]).write_text(str(limit_bytes))
         if (group / limits[1]).exists():  # no swap

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import time
 
+from campaigns.prerequisites import require_moto, require_servers
 from support.network.links import Link
 from support.servers import ServerProcess
 from support.tools.object_store import s3_server
@@ -25,6 +26,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=300.0)
     seconds = parser.parse_args().seconds
+    require_moto()
+    require_servers("redis-server")
     values = [random.Random(number).randbytes(VALUE_BYTES) for number in range(VALUES)]
     with s3_server() as endpoint, ServerProcess("redis-server") as server, server.client() as client:
         link = Link(int(endpoint.rpartition(":")[2]), 0)

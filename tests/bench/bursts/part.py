@@ -92,10 +92,10 @@ def run(
     chosen: argparse.Namespace,
     commands: Mapping[str, list[str]],
     output: Path | None,
-) -> list[str]:
+) -> tuple[list[str], list[str]]:
     """Returns the missed bounds and the trials that failed."""
     if not bursts:
-        return []
+        return [], []
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))  # so that the servers are stopped
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
@@ -117,4 +117,4 @@ def run(
     if output is not None:
         rows = [row for each in results for row in each.rows()]
         report.publish(output, part, provenance, report.Table(part, header, rows))
-    return [line for result in results for line in result.missed_bounds()] + failures
+    return [line for result in results for line in result.missed_bounds()], failures

@@ -94,7 +94,9 @@ def write_pages(
     report.publish(output, "commands", how, headline(results, clock), report.Table("commands", header, rows))
 
 
-def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> list[str]:
+def run(
+    chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
+) -> tuple[list[str], list[str]]:
     """Measure and print the selected rows; returns the missed bounds and the rows that failed."""
     clock, turns, servers = chosen.clock, chosen.command_pairs, list(commands)
     cases = selected(chosen)
@@ -115,7 +117,7 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
             print(line(result, servers, clock), flush=True)
         descriptions = [contender.server.description() for contender in contenders.values()]
     if not results:
-        return failed
+        return [], failed
     print("\n".join(summary(results, clock)))
     if chosen.save is not None:
         ordered = sorted(results, key=lambda result: result.ratio(clock))
@@ -126,4 +128,4 @@ def run(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path
             f"({3 * turns} for rows that began under {DOUBTFUL})"
         )
         write_pages(output, results, servers, clock, report.provenance(descriptions, how))
-    return failed + missed_bounds(results, clock)
+    return missed_bounds(results, clock), failed

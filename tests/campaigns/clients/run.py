@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import shutil
-import sys
 import tempfile
 import time
 from collections import Counter
@@ -17,11 +16,14 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from bench.bounds import judged
 from campaigns.clients.deployment import ACCESS, Deployment, Member
 from campaigns.clients.libraries import INSTALLED, LIBRARIES, Library, install
 from campaigns.clients.writers import INTERVAL_S, Writer
+from campaigns.maintenance.balancer import HAPROXY
 from campaigns.maintenance.clients import longest_pause
 from campaigns.maintenance.members import say
+from campaigns.not_run import finish, not_run
 from support.network import namespaces
 
 FAULTS: Final = ("failover", "sigterm", "crash", "freeze", "unplug")
@@ -86,10 +88,10 @@ def stored(group: Deployment, member: Member, writers: Sequence[Writer]) -> dict
     return {writer.name: Counter(map(int, each.plain())) for writer, each in zip(writers, lists, strict=True)}
 
 
-def run_fault(fault: str, group: Deployment, writers: Sequence[Writer]) -> Iterator[str]:
+def run_fault(fault: str, group: Deployment, writers: Sequence[Writer], members: int) -> Iterator[str]:
     """Print each client's longest pause, repeated writes and errors; yields the problems."""
     began_s = time.time()
-    for member in group.members:
+    for member in group.members[:members]:
         group.hand_over(member)
         time.sleep(2)  # for clients that follow the handover late
         yield from await_writes(writers)
@@ -110,7 +112,7 @@ def run_fault(fault: str, group: Deployment, writers: Sequence[Writer]) -> Itera
         usual = f", mostly {errors.most_common(1)[0][0][:90]}" if errors else ""
         say(f"  {writer.name:20} paused {pause_s:4.1f} s, {repeats} repeats, {errors.total()} errors{usual}")
         if pause_s > own_limits.get(writer.name, PAUSE_MAX_S):
-            yield f"{writer.name} paused for {pause_s:.1f} s"
+            yield from judged([f"{writer.name} paused for {pause_s:.1f} s"])
         if errors and fault == "failover":
             yield f"{writer.name} had {errors.total()} errors"
 
@@ -131,7 +133,9 @@ def check_data(group: Deployment, writers: Sequence[Writer]) -> list[str]:
     return wait_until_none(losses, JOBS_WITHIN_S, pause_s=3)
 
 
-def run(access: str, faults: Sequence[str], libraries: Sequence[Library], directory: Path) -> Iterator[str]:
+def run(
+    access: str, faults: Sequence[str], libraries: Sequence[Library], members: int, directory: Path
+) -> Iterator[str]:
     """Yields the problems."""
     group = Deployment(directory, access)
     with group.running(), contextlib.ExitStack() as cleanup:
@@ -147,32 +151,37 @@ def run(access: str, faults: Sequence[str], libraries: Sequence[Library], direct
             f"{access}: {', '.join(dict.fromkeys(f'{each.library.name} {each.version}' for each in writers))}"
         )
         for fault in faults:
-            yield from (f"{fault}: {problem}" for problem in run_fault(fault, group, writers))
+            yield from (f"{fault}: {problem}" for problem in run_fault(fault, group, writers, members))
         yield from check_data(group, writers)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--access", choices=ACCESS, nargs="+", default=ACCESS)
     parser.add_argument("--fault", choices=FAULTS, nargs="+", default=FAULTS)
     names = [library.name for library in LIBRARIES]
     parser.add_argument("--client", choices=names, nargs="+", default=names)
+    parser.add_argument(
+        "--members", type=int, choices=(1, 2, 3), default=3, help="how many each fault strikes"
+    )
     wanted = parser.parse_args()
-    install()
+    if HAPROXY is None:
+        not_run("this needs HAProxy: run `apt-get install haproxy`")
+    if not (libraries := install(wanted.client)):
+        finish(has_failed=False)
     namespaces.enter("campaigns.clients.run")
-    libraries = [library for library in LIBRARIES if library.name in wanted.client]
     problems = 0
     for access in wanted.access:
         directory = Path(tempfile.mkdtemp())
         try:
-            for problem in run(access, wanted.fault, libraries, directory):
+            for problem in run(access, wanted.fault, libraries, wanted.members, directory):
                 problems += 1
                 say(f"BROKEN {access}: {problem}")
         finally:
             shutil.copytree(directory, INSTALLED / "logs" / f"{time.strftime('%Y%m%d-%H%M%S')}-{access}")
     say(f"{problems} problems; the logs are in {INSTALLED / 'logs'}")
-    return 1 if problems else 0
+    finish(problems > 0)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -16,7 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from campaigns.drop_in import debian_unit, images, sandbox, shipped, switches
 from campaigns.kubernetes.local_nodes import why_impossible
-from support.servers import packaged_program
+from campaigns.not_run import not_run
+from campaigns.prerequisites import require_servers
 
 # The scenarios, by the script that starts their machine.
 MACHINES = {
@@ -40,16 +41,16 @@ def main() -> int:
     names = [name for scenarios in MACHINES.values() for name in scenarios]
     parser = argparse.ArgumentParser(prog="make drop-in ARGS=...", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=names, default=names, help="these scenarios")
-    parser.add_argument("--wheel", help="install this wheel in the images instead of compiling")
+    parser.add_argument(
+        "--wheel", help="install this wheel, or the one in this directory, in the images instead of compiling"
+    )
     parser.add_argument("--interpreted", action="store_true", help="compile nothing")
     parser.add_argument("--no-build", action="store_true", help="use the images of the last run")
     parser.add_argument("--parallel", type=int, default=3, help="scenarios side by side")
     given = parser.parse_args()
     if reason := why_impossible():
-        print(f"skipped: {reason}")
-        return 0
-    if not all(map(packaged_program, sandbox.ORIGINALS.values())):
-        sys.exit("drop-in: run `make peers` first")
+        not_run(reason)
+    require_servers(*sandbox.ORIGINALS.values())
     if not given.no_build:
         sandbox.prepare(given.wheel, not given.interpreted)
     results = []

@@ -71,7 +71,7 @@ def prepare(wheel: str | None, is_compiled: bool) -> None:
     for image, peer in ORIGINALS.items():
         subprocess.run(["cp", "-a", peers_directory() / peer, inputs / "peers" / image], check=True)
     if wheel:
-        use_wheel(Path(wheel), inputs)
+        use_wheel(local_nodes.wheel_at(wheel), inputs)
     manual = (PROJECT / "docs/reference/deployment.md").read_text()
     (command,) = re.findall(r"(?m)^docker build .*drop-in.*$", manual)
     arguments = [str(int(is_compiled and not wheel)), command, *[each.name for each in COMPATS]]

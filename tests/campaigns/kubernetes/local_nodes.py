@@ -64,6 +64,14 @@ def why_impossible() -> str:
     ).stderr.strip()
 
 
+def wheel_at(path: str) -> Path:
+    """That file, or the wheel in that directory, such as build/wheel."""
+    wheels = list(Path(path).glob("*.whl")) if Path(path).is_dir() else [Path(path)]
+    if len(wheels) != 1:
+        raise SystemExit(f"{path} has {len(wheels)} wheels instead of one")
+    return wheels[0]
+
+
 def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
     context = CACHE / "build" / tag
     shutil.rmtree(context, ignore_errors=True)
@@ -75,7 +83,7 @@ def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
     if wheel or not is_compiled:
         (context / "wheel").mkdir()
     if wheel:
-        shutil.copy(wheel, context / "wheel")
+        shutil.copy(wheel_at(wheel), context / "wheel")
     print(f"building gossamer:{tag}; the log is {CACHE}/build.log", flush=True)
     with (CACHE / "build.log").open("w") as log:
         command = [SCRIPTS / "sandbox.sh", "build", "bash", "/scripts/image.sh", tag]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import os
 import secrets
-import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,10 +17,12 @@ from functools import partial
 from itertools import compress
 from pathlib import Path
 
+from campaigns.arguments import some_of
 from campaigns.kubernetes import faults, local_nodes, scenarios
 from campaigns.kubernetes.faults import FAULTS
 from campaigns.kubernetes.kube import PROJECT, RELEASED, Kube, Release
 from campaigns.kubernetes.scenarios import Setting
+from campaigns.not_run import finish, leave_out, not_run
 
 VARIANTS = {
     "standalone": {"topology": "standalone"},
@@ -49,11 +50,18 @@ OWN_RELEASE = ("convert", "scale_with_helm_3", *RELEASED)
 
 def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--variants", default=",".join(VARIANTS))
-    parser.add_argument("--scenarios", default=",".join(SCENARIOS), help="`install` precedes them")
+    parser.add_argument("--variants", type=some_of(VARIANTS), default=list(VARIANTS))
+    parser.add_argument(
+        "--scenarios",
+        type=some_of([*SCENARIOS, "install"]),
+        default=SCENARIOS,
+        help="`install` precedes them",
+    )
     parser.add_argument("--repeat", type=int, default=5, help="runs of delete_all_and_volume")
     parser.add_argument("--together", action="store_true", help="all variants share each fault of a node")
-    parser.add_argument("--wheel", help="install this wheel in the image instead of compiling")
+    parser.add_argument(
+        "--wheel", help="install this wheel, or the one in this directory, in the image instead of compiling"
+    )
     parser.add_argument("--interpreted", action="store_true", help="compile nothing")
     parser.add_argument("--attach", action="store_true", help="use the nodes that --node-only runs")
     parser.add_argument(
@@ -66,11 +74,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--last-image", default="", help="with --kubeconfig, for `upgrade_chart`")
     parser.add_argument("--store", default="", help="with --kubeconfig, for `restore`; $AWS_* is passed on")
     parser.add_argument("--helm-3", type=Path, help="the program for `scale_with_helm_3`")
-    given = parser.parse_args()
-    for names, known in ((given.variants, VARIANTS), (given.scenarios, [*SCENARIOS, "install"])):
-        if unknown := set(names.split(",")) - set(known):
-            parser.error(f"unknown: {', '.join(unknown)}; known are {', '.join(known)}")
-    return given
+    return parser.parse_args()
 
 
 @contextmanager
@@ -149,15 +153,17 @@ def applies(name: str, variant: str) -> bool:
 
 def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Setting) -> bool:
     names = []
-    for name in given.scenarios.split(","):
+    for name in given.scenarios:
+        if not applies(name, variant):
+            continue
         if name == "restore" and not setting.store or name in RELEASED and not setting.released_images[name]:
-            print(f"{variant} {name}: skipped without --store, --released-image or --last-image")
+            leave_out(f"{name} needs --store, --released-image or --last-image")
         elif name == "scale_with_helm_3" and not setting.helm_3:
-            print(f"{variant} {name}: skipped without --helm-3")
-        elif applies(name, variant):
+            leave_out(f"{name} needs --helm-3")
+        else:
             names += [name] * (given.repeat if name == "delete_all_and_volume" else 1)
     shared = [name for name in names if name not in OWN_RELEASE]
-    runs = [["install", *shared]] if shared or "install" in given.scenarios.split(",") else []
+    runs = [["install", *shared]] if shared or "install" in given.scenarios else []
     if "convert" in names:
         runs.append(["install", "convert"])
     runs += [[name] for name in ("scale_with_helm_3", "upgrade_chart") if name in names]
@@ -166,7 +172,7 @@ def run_variant(kube: Kube, variant: str, given: argparse.Namespace, setting: Se
     return all([run_in_namespace(kube, variant, each, given.image, setting) for each in runs])
 
 
-def main() -> int:
+def main() -> None:
     given = options()
     images = {name: f"gossamer:{commit}" for name, commit in RELEASED.items()}
     setting = Setting(images, "s3://backups", local_nodes.S3, given.helm_3 or local_nodes.HELM_3)
@@ -178,8 +184,7 @@ def main() -> int:
     elif given.attach:
         cluster = nullcontext(local_nodes.running())
     elif reason := local_nodes.why_impossible():
-        print(f"skipped: {reason}. --kubeconfig runs the scenarios on a cluster of yours, such as kind's.")
-        return 0
+        not_run(f"{reason}. --kubeconfig runs the scenarios on a cluster of yours, such as kind's.")
     else:
         local_nodes.prepare(given.wheel, not given.interpreted)
         cluster = local_nodes.started()
@@ -193,18 +198,18 @@ def main() -> int:
         if given.reload:
             local_nodes.reload()
         for name, commit in RELEASED.items():
-            if not given.kubeconfig and name in given.scenarios.split(","):
+            if not given.kubeconfig and name in given.scenarios:
                 local_nodes.load_released(commit, not given.interpreted)
-        variants = given.variants.split(",")
+        variants = given.variants
         results = [run_variant(kube, each, given, setting) for each in variants]
-        names = [name for name in given.scenarios.split(",") if name in FAULTS]
+        names = [name for name in given.scenarios if name in FAULTS]
         if names and given.kubeconfig:
-            print(f"{', '.join(names)}: skipped with --kubeconfig, since they break nodes")
+            leave_out(f"{', '.join(names)} would break the nodes of --kubeconfig")
         elif names:
             for batch in [variants] if given.together else [[each] for each in variants]:
                 results.append(run_faults(kube, batch, names, given.image, setting))
-        return 0 if all(results) else 1
+    finish(not all(results))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -24,6 +24,7 @@ from campaigns.kubernetes.kube import (
     resource,
     wait,
 )
+from campaigns.not_run import leave_out
 
 CRASH_LOSS = 10  # a second of writes, which asynchronous replication may lose
 SYNC_DELAY_S = 25
@@ -238,7 +239,8 @@ def has_spread_primaries(release: Release) -> bool:
 
 def placement(release: Release, setting: Setting) -> str:
     if len(release.kube.get("nodes")["items"]) < release.copies():
-        return "skipped: a shard has more members than there are nodes"
+        leave_out("placement needs as many nodes as a shard has members")
+        return "not run"
     crowded = crowded_shards(release)
     assert not crowded, f"members of a shard share a node: {crowded}"
     assert has_spread_primaries(release), "one node has most of the primaries"

@@ -2,36 +2,24 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import subprocess
 import sys
 import time
 from pathlib import Path
 from typing import Final
 
+from campaigns.releases import PREVIOUS_RELEASE, install_of
 from support.servers import ServerProcess, program_of, wait_until
 from support.systems.groups import GroupOfProcesses, is_running
 
-ROOT: Final = Path(__file__).resolve().parents[3]
-PREVIOUS_COMMIT: Final = "d76e5334"  # 0.4.0
 WITHIN_S: Final = 300.0
 
 
-def build_previous() -> Path:
-    """Install the previous release from this repository's history, once; returns its program."""
-    directory = ROOT / "build" / "maintenance" / PREVIOUS_COMMIT
-    program = directory / "bin" / "gossamer"
-    if not program.exists():
-        print(f"building {PREVIOUS_COMMIT} into {directory}", flush=True)
-        subprocess.run([sys.executable, "-m", "venv", "--clear", directory], check=True)
-        source = directory / "source.tar"
-        archive = ["git", "archive", "--prefix=gossamer/", "--output", source, PREVIOUS_COMMIT]
-        if subprocess.run(archive, cwd=ROOT).returncode:
-            raise SystemExit(f"This needs commit {PREVIOUS_COMMIT} in the history, or --previous PROGRAM.")
-        environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-        subprocess.run([directory / "bin" / "pip", "install", "--quiet", source], env=environment, check=True)
-    return program
+def command_of_previous(program: Path | None) -> list[str]:
+    """What starts the release to upgrade from: `program`, or else the last release."""
+    if program is not None:
+        return ["env", "-u", "PYTHONPATH", str(program.absolute())]
+    return ["env", f"PYTHONPATH={install_of(PREVIOUS_RELEASE)}", sys.executable, "-m", "gossamer"]
 
 
 def say(text: str) -> None:
@@ -40,20 +28,20 @@ def say(text: str) -> None:
 
 class Member(ServerProcess):
     start_timeout_s = WITHIN_S
-    previous: Path | None = None  # its program, until it is upgraded
+    previous: list[str] | None = None  # its command, until it is upgraded
     password = ""  # the one on its command line
 
     def command_line(self) -> list[str]:
         words = [*super().command_line(), "--requirepass", self.password]
         if self.previous is not None:
-            words[: len(program_of(self.kind))] = ["env", "-u", "PYTHONPATH", str(self.previous), "serve"]
+            words[: len(program_of(self.kind))] = [*self.previous, "serve"]
         return words
 
 
 class Members(GroupOfProcesses):
     """Three members with default settings, not yet started. Their logs are in `directory`."""
 
-    def __init__(self, directory: Path, password: str, previous: Path | None) -> None:
+    def __init__(self, directory: Path, password: str, previous: list[str] | None) -> None:
         self.directory = directory
         self.full_syncs_of_stopped = 0
         super().__init__(arguments=["--bind", "127.0.0.1", "--enable-debug-command", "local"], start=False)

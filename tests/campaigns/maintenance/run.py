@@ -18,13 +18,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from bench.bounds import judged
 from campaigns.maintenance import data
 from campaigns.maintenance.apps.batches import BATCHES_PER_MB
 from campaigns.maintenance.balancer import HAPROXY, Balancer
 from campaigns.maintenance.clients import KINDS, Clients, longest_pause, writers_of
 from campaigns.maintenance.jobs import JOBS
-from campaigns.maintenance.members import Members, build_previous, say
+from campaigns.maintenance.members import Members, command_of_previous, say
+from campaigns.not_run import not_run
 from campaigns.queues.libraries import install
+from campaigns.releases import PREVIOUS_RELEASE
 
 PAUSE_MAX_S: Final = 2.0
 
@@ -41,7 +44,8 @@ def report_clients(clients: Clients, from_s: float, until_s: float) -> Iterator[
         for error, count in errors.most_common(3):
             say(f"      {count} x {error[:160]}")
         if pause_s > PAUSE_MAX_S:
-            yield f"{kind} paused for {pause_s:.2f} s from {time.strftime('%H:%M:%S', time.localtime(since_s))}"
+            since = time.strftime("%H:%M:%S", time.localtime(since_s))
+            yield from judged([f"{kind} paused for {pause_s:.2f} s from {since}"])
 
 
 def run_job(name: str, group: Members, balancer: Balancer, megabytes_per_s: float) -> Iterator[str]:
@@ -71,7 +75,7 @@ def run_job(name: str, group: Members, balancer: Balancer, megabytes_per_s: floa
 
 def run(names: list[str], wanted: argparse.Namespace, directory: Path) -> Iterator[str]:
     """Yields the problems."""
-    previous = (wanted.previous or build_previous()).absolute() if "upgrade" in names else None
+    previous = command_of_previous(wanted.previous) if "upgrade" in names else None
     with Members(directory, "first-password", previous) as group, contextlib.ExitStack() as cleanup:
         group.start()
         say(f"loading {wanted.megabytes} MB")
@@ -91,7 +95,7 @@ def main() -> int:
     parser.add_argument("--megabytes", type=int, default=1000, help="of data, in values of 1,000 bytes")
     parser.add_argument("--rate", type=float, default=2.0, help="MB/s of bulk writes; scales the others too")
     parser.add_argument(
-        "--previous", type=Path, help="the program to upgrade from; by default 0.4.0 is built"
+        "--previous", type=Path, help=f"the program to upgrade from; by default {PREVIOUS_RELEASE} is built"
     )
     wanted = parser.parse_args()
     if wanted.megabytes <= 0 or wanted.rate < 0.05:
@@ -99,7 +103,7 @@ def main() -> int:
     if wanted.previous is not None and shutil.which(wanted.previous.absolute()) is None:
         parser.error(f"--previous: {wanted.previous} is not a program")
     if HAPROXY is None:
-        raise SystemExit("This needs HAProxy: run `apt-get install haproxy`, or `brew install haproxy`.")
+        not_run("this needs HAProxy: run `apt-get install haproxy`, or `brew install haproxy`")
     install()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all processes are stopped
     names = [name for name in JOBS if name in (wanted.job or JOBS)]

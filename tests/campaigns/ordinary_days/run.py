@@ -8,7 +8,6 @@
 from __future__ import annotations
 
 import argparse
-import sys
 import tempfile
 import time
 import traceback
@@ -18,9 +17,11 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from campaigns.not_run import finish, leave_out
 from campaigns.ordinary_days.jobs import JOBS, visit
 from campaigns.ordinary_days.systems import MAKES, Size, System
 from campaigns.ordinary_days.watch import Alarm, Watch
+from campaigns.prerequisites import absent_servers
 from support.servers import PACKAGE_ROOT, ServerAbsent
 
 # All servers run on this host.
@@ -70,7 +71,7 @@ def play(name: str, make: str, folder: Path, size: Size, tools: str = str(PACKAG
     )
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -80,28 +81,40 @@ def main() -> int:
     parser.add_argument("--parallel", type=int, default=2)
     parser.add_argument("--keep", type=Path, help="the directory for the jobs' files")
     parser.add_argument("--tools", default=str(PACKAGE_ROOT), help="the PYTHONPATH of the tools under test")
+    parser.add_argument(
+        "--phase-seconds",
+        type=float,
+        default=Size.phase_s,
+        help="of a snapshot, and of the watch after a job",
+    )
     arguments = parser.parse_args()
+    absent = absent_servers(*map(MAKES.get, arguments.makes))
+    for kind in absent:
+        leave_out(f"{kind} is not installed")
     days = [
         (name, make)
         for make in arguments.makes
+        if MAKES[make] not in absent
         for name, job in JOBS.items()
         if {name, name.partition("/")[0]} & set(arguments.jobs)
         and (job.topology != "group" or make == "gossamer")
     ]
+    if not days and not absent:
+        parser.error("none of these jobs applies to these makes")
 
     def passes(day: tuple[str, str]) -> bool:
         with tempfile.TemporaryDirectory(prefix="ordinary-") as temporary:
             folder = (arguments.keep or Path(temporary)).resolve() / "-".join(day).replace("/", "-")
             folder.mkdir(parents=True)
-            outcome = play(*day, folder, Size(), arguments.tools)
+            outcome = play(*day, folder, Size(phase_s=arguments.phase_seconds), arguments.tools)
         print(outcome.report, flush=True)
         return not outcome.false_alarms and not outcome.error
 
     with ThreadPoolExecutor(arguments.parallel) as pool:
         passed = sum(pool.map(passes, days))
     print(f"{passed} of {len(days)} jobs ended without a false warning")
-    return int(passed < len(days))
+    finish(passed < len(days))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+
+from campaigns.installs import install_node_packages, install_python_packages
+from campaigns.prerequisites import require_programs
 
 APPS: Final = Path(__file__).with_name("apps")
 INSTALLED: Final = Path(__file__).resolve().parents[3] / "build" / "queues"
@@ -29,16 +30,9 @@ TICKET: Final = re.compile(rb"ticket-\d+-")
 
 
 def install() -> None:
-    stamp, wanted = INSTALLED / "packages", " ".join([*PYTHON_PACKAGES, *NODE_PACKAGES])
-    if stamp.exists() and stamp.read_text() == wanted:
-        return
-    if shutil.which("npm") is None:
-        raise SystemExit("BullMQ needs node and npm.")
-    print(f"installing {wanted} into {INSTALLED}", flush=True)
-    subprocess.run([sys.executable, "-m", "venv", "--clear", BIN.parent], check=True)
-    subprocess.run([BIN / "python", "-m", "pip", "install", "--quiet", *PYTHON_PACKAGES], check=True)
-    subprocess.run(["npm", "install", "--silent", "--prefix", INSTALLED, *NODE_PACKAGES], check=True)
-    stamp.write_text(wanted)
+    require_programs("node", "npm")
+    install_python_packages(INSTALLED, PYTHON_PACKAGES)
+    install_node_packages(INSTALLED, NODE_PACKAGES)
 
 
 class Application:

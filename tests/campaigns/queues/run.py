@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
+from campaigns.not_run import not_run
 from campaigns.queues.libraries import LIBRARIES, TICKET, Application, install
 from campaigns.queues.pops import QUEUES, dropped_by_workers, popped_since
 from support.network import namespaces
@@ -64,7 +65,8 @@ def balancer(group: GroupOfProcesses, directory: Path) -> Iterator[None]:
 class Trial:
     """One library through all kills."""
 
-    def __init__(self, group: GroupOfProcesses, application: Application) -> None:
+    def __init__(self, group: GroupOfProcesses, application: Application, seed: int) -> None:
+        self.rng = random.Random(f"{application.name}:{seed}")
         self.group = group
         self.application = application
         self.kills = 0
@@ -87,7 +89,7 @@ class Trial:
             self.logged.update(TICKET.findall(path.read_bytes()))
 
     def kill_primary(self) -> None:
-        time.sleep(random.uniform(1, 3))
+        time.sleep(self.rng.uniform(1, 3))
         primary = self.group.primary()
         killed_s = time.time()
         primary.crash()
@@ -145,11 +147,11 @@ class Trial:
         ]
 
 
-def try_library(name: str, kills: int, logs: Path | None) -> bool:
+def try_library(name: str, kills: int, seed: int, logs: Path | None) -> bool:
     directory = Path(tempfile.mkdtemp())
     machine = namespaces.Network().machine(name)
     with machine.inside(), GroupOfProcesses(arguments=ARGUMENTS) as group, balancer(group, directory):
-        trial = Trial(group, Application(name, directory))
+        trial = Trial(group, Application(name, directory), seed)
         try:
             trial.run(kills)
         except (AssertionError, OSError, RuntimeError) as error:
@@ -169,15 +171,19 @@ def main() -> int:
     parser.add_argument("--kills", type=int, default=20, help="for each library")
     parser.add_argument("--library", choices=[*LIBRARIES], action="append", help="only these")
     parser.add_argument("--parallel", type=int, default=3, help="libraries at the same time")
+    parser.add_argument(
+        "--seed", type=int, default=random.randrange(1_000_000), help="decides the waits before the kills"
+    )
     parser.add_argument("--logs", type=Path, help="a directory for all logs and the members' files")
     wanted = parser.parse_args()
     if not (NGINX / "sbin" / "nginx").exists():
-        raise SystemExit("This needs nginx: run `tools/install-peers nginx`.")
+        not_run("this needs nginx: run `tools/install-peers nginx`")
     install()
     namespaces.enter("campaigns.queues.run")
+    print(f"--seed {wanted.seed}", flush=True)
     with ThreadPoolExecutor(wanted.parallel) as pool:
         names = wanted.library or LIBRARIES
-        passed = list(pool.map(lambda name: try_library(name, wanted.kills, wanted.logs), names))
+        passed = list(pool.map(lambda name: try_library(name, wanted.kills, wanted.seed, wanted.logs), names))
     print(f"{sum(passed)} of {len(passed)} libraries passed")
     return 0 if all(passed) else 1
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import argparse
 import csv
+import os
+import shutil
 import signal
 import sys
 import time
@@ -16,7 +18,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from campaigns.arguments import one_of
 from campaigns.catalog import ROOT
+from campaigns.not_run import not_run
+from campaigns.prerequisites import require_servers
 from campaigns.size.data import DataSet
 from campaigns.size.group import Group
 from campaigns.size.replicated import Cluster, Sentinels
@@ -31,6 +36,8 @@ SYSTEMS: Final = {
     "redis": ToolsFromRedis,
 }
 JOBS: Final = [f"{name}/{job}" for name, system in SYSTEMS.items() for job in system.JOBS]
+MEMORY_PER_GB: Final = 5.5
+DISK_PER_GB: Final = 13.75
 FIGURES: Final = (
     "duration_s",
     "longest_wait_s",
@@ -100,7 +107,14 @@ def selected_jobs(name: str, wanted: list[str]) -> list[str]:
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"The jobs: {', '.join(JOBS)}")
-    parser.add_argument("jobs", nargs="*", default=list(SYSTEMS), metavar="SYSTEM[/JOB]", help="default: all")
+    parser.add_argument(
+        "jobs",
+        nargs="*",
+        type=one_of([*SYSTEMS, *JOBS]),
+        default=list(SYSTEMS),
+        metavar="SYSTEM[/JOB]",
+        help="default: all",
+    )
     parser.add_argument("--gigabytes", type=float, default=4.0, help="of values; four keys have 5%% each")
     parser.add_argument("--write-rate", type=float, default=5.0, metavar="MB", help="a second")
     parser.add_argument(
@@ -110,15 +124,28 @@ def parse_arguments() -> argparse.Namespace:
         "--output", type=Path, default=ROOT / "build" / "size", help="for data, logs and results.csv"
     )
     options = parser.parse_args()
-    if unknown := [each for each in options.jobs if each not in SYSTEMS and each not in JOBS]:
-        parser.error(f"there is no job {unknown[0]}. {parser.epilog}")
     if options.gigabytes < 0.01 or options.write_rate < 0.5:
         parser.error("--gigabytes must be at least 0.01, and --write-rate at least 0.5")
     return options
 
 
+def require_room(directory: Path, gigabytes: float) -> None:
+    memory_gb = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 1e9
+    if memory_gb < MEMORY_PER_GB * gigabytes:
+        not_run(f"{gigabytes:g} GB of values need {MEMORY_PER_GB * gigabytes:g} GB of memory")
+    if shutil.disk_usage(directory).free / 1e9 < DISK_PER_GB * gigabytes:
+        not_run(
+            f"{gigabytes:g} GB of values need {DISK_PER_GB * gigabytes:g} GB of free space in {directory}"
+        )
+
+
 def main() -> None:
     options = parse_arguments()
+    names = list(dict.fromkeys(each.partition("/")[0] for each in options.jobs))
+    if "redis" in names:
+        require_servers(ToolsFromRedis.source_kind)
+    options.output.mkdir(parents=True, exist_ok=True)
+    require_room(options.output, options.gigabytes)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("size: terminated"))
     directory = options.output.resolve() / time.strftime("%Y%m%d-%H%M%S")
     directory.mkdir(parents=True)
@@ -127,7 +154,7 @@ def main() -> None:
     arguments = [word for name, value in options.set for word in (f"--{name}", value)]
     settings = ", ".join(f'{name} "{value}"' for name, value in options.set)
     report = Report(directory.parent / "results.csv", {"gigabytes": options.gigabytes, "settings": settings})
-    for name in dict.fromkeys(each.partition("/")[0] for each in options.jobs):
+    for name in names:
         system = SYSTEMS[name](directory / name, data, options.write_rate * 1e6, arguments)
         try:
             run_jobs(name, system, selected_jobs(name, options.jobs), report)

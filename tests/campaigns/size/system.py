@@ -15,6 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import ClassVar, Final
 
+from bench.bounds import judged
 from campaigns.size import contents
 from campaigns.size.data import TRANSACTION_BYTES, DataSet
 from campaigns.size.usage import Usage, children_by_parent, descendants
@@ -264,4 +265,5 @@ class System:
             if peak := max((usage.peak_resident.get(each.process.pid, 0) for each in self.tools), default=0):
                 result.notes.append(f"tool's memory {peak / 1e6:.0f} MB")
         writer.check()
-        self.expect(has_outage or rate >= LEAST_RATE * self.bytes_per_s, "the writer could not keep its rate")
+        if not has_outage and rate < LEAST_RATE * self.bytes_per_s:
+            result.problems += judged(["the writer could not keep its rate"])

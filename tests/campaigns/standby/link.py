@@ -24,6 +24,13 @@ MTU: Final = 9000  # the relay's cost is per packet
 CUT, HEAL = b"c", b"h"
 
 
+def require_tun() -> None:
+    from campaigns.not_run import not_run  # the relay runs without the package
+
+    if not os.access("/dev/net/tun", os.R_OK | os.W_OK):
+        not_run("the link between the sites needs /dev/net/tun, which usually takes root")
+
+
 class Link:
     def __init__(self, round_trip_ms: float) -> None:
         from support.network.namespaces import Machine  # the relay runs without the package

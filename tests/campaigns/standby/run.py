@@ -16,7 +16,10 @@ import traceback
 from pathlib import Path
 from typing import Final
 
+from campaigns.arguments import some_of
 from campaigns.catalog import ROOT
+from campaigns.prerequisites import require_servers
+from campaigns.standby.link import require_tun
 from campaigns.standby.rounds import Round
 from campaigns.standby.sites import TOPOLOGIES
 from campaigns.standby.steps import STEPS, NotApplicable
@@ -29,15 +32,31 @@ PAIRS: Final = {
 }
 
 
+def sites_of(pair: str) -> list[str]:
+    return PAIRS.get(pair, pair).split(",")
+
+
+def valid_pair(pair: str) -> str:
+    sites = sites_of(pair)
+    if len(sites) != 2 or any(site.partition(":")[0] not in TOPOLOGIES for site in sites):
+        raise argparse.ArgumentTypeError(f"{pair} is no pair; the topologies are {', '.join(TOPOLOGIES)}")
+    return pair
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make campaign NAME=standby ARGS=...", description=__doc__)
     add = parser.add_argument
     add(
         "--pair",
+        type=valid_pair,
         action="append",
         help=f"{', '.join(PAIRS)} (default: all), or two sites as in {PAIRS['clusters']}; repeatable",
     )
-    add("--steps", help=f"in this order, with commas (default: all, shuffled): {', '.join(STEPS)}")
+    add(
+        "--steps",
+        type=some_of(STEPS),
+        help=f"in this order, with commas (default: all, shuffled): {', '.join(STEPS)}",
+    )
     add("--seed", type=int, default=random.randrange(1_000_000))
     add("--runs", type=int, default=1, help="rounds of each pair, with consecutive seeds")
     add("--tool-in", choices=("a", "b", "both", "any"), default="any", help="any: chosen at each start")
@@ -50,14 +69,7 @@ def parse_options() -> argparse.Namespace:
     add("--patience", type=float, default=60, help="seconds in which the sites must recover")
     add("--logs", type=Path, default=ROOT / "build" / "standby")
     add("--verbose", action="store_true", help="print the timeline")
-    options = parser.parse_args()
-    if options.steps and (unknown := set(options.steps.split(",")) - set(STEPS)):
-        parser.error(f"unknown steps: {', '.join(unknown)}")
-    for pair in options.pair or ():
-        sites = PAIRS.get(pair, pair).split(",")
-        if len(sites) != 2 or any(site.partition(":")[0] not in TOPOLOGIES for site in sites):
-            parser.error(f"{pair} is no pair; the topologies are {', '.join(TOPOLOGIES)}")
-    return options
+    return parser.parse_args()
 
 
 def take_step(round: Round, name: str) -> bool:
@@ -89,9 +101,9 @@ def run_round(options: argparse.Namespace, pair: str, seed: int) -> bool:
     logs = options.logs.resolve() / f"{pair.replace(':', '-').replace(',', '-')}-{seed}"
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
-    steps = options.steps.split(",") if options.steps else random.Random(seed).sample(list(STEPS), len(STEPS))
+    steps = options.steps or random.Random(seed).sample(list(STEPS), len(STEPS))
     print(f"--pair {pair} --seed {seed} --steps {','.join(steps)}\n  logs: {logs}", flush=True)
-    round = Round(options, PAIRS.get(pair, pair).split(","), seed, logs)
+    round = Round(options, sites_of(pair), seed, logs)
     try:
         for name in ["start", *steps]:
             if not take_step(round, name):
@@ -104,6 +116,9 @@ def run_round(options: argparse.Namespace, pair: str, seed: int) -> bool:
 
 def main() -> int:
     options = parse_options()
+    sites = [site for pair in options.pair or PAIRS for site in sites_of(pair)]
+    require_servers(*(kind for site in sites for kind in site.split(":")[1:2]))
+    require_tun()
     enter("campaigns.standby.run")
     seeds = range(options.seed, options.seed + options.runs)
     passed = [run_round(options, pair, seed) for seed in seeds for pair in options.pair or PAIRS]

@@ -15,6 +15,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import urlencode
 
+from campaigns.not_run import not_run
 from support.servers import free_port, wait_until
 from support.tools.object_store import START_TIMEOUT_S, answers
 
@@ -54,7 +55,7 @@ def install_azurite():
     stamp = INSTALLED / "packages"
     if not stamp.exists() or stamp.read_text() != AZURITE:
         if shutil.which("npm") is None:
-            raise SystemExit("Azurite needs node and npm.")
+            not_run("Azurite needs node and npm")
         print(f"installing {AZURITE} into {INSTALLED}", flush=True)
         subprocess.run(
             ["npm", "install", "--silent", "--ignore-scripts", "--prefix", INSTALLED, AZURITE], check=True
