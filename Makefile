@@ -258,7 +258,6 @@ versions: $(STAMPS)/venv
 	@$(BIN)/python tools/try_versions.py $(ARGS)
 
 lower-bounds: $(STAMPS)/venv
-	@tools/install-peers seaweedfs
 	@$(BIN)/python tools/try_lower_bounds.py
 
 test-interpreted: setup

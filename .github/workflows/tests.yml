@@ -26,7 +26,7 @@ jobs:
     needs: lint
     strategy:
       matrix:
-        stage: [readme installs, versions, campaigns, changed compiled sources]
+        stage: [readme installs, versions, builds campaigns, changed compiled sources]
     uses: ./.github/workflows/debian.yml
     with:
       command: bash .ci/run ${{ matrix.stage }}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import subprocess
 from pathlib import Path
 
 from bench import (
@@ -142,8 +143,9 @@ def main() -> None:
         SUBJECT not in commands or len(commands) < 2
     ):
         not_run("this compares Gossamer with Redis or Valkey: see tools/install-peers")
-    if "group" in chosen.only and not chosen.rows and not etcd.PROGRAM.exists():
-        leave_out("the part `group` needs etcd: run `tools/install-peers etcd`")
+    needs_etcd = "group" in chosen.only and not chosen.rows and not etcd.PROGRAM.exists()
+    if needs_etcd and subprocess.call([OUTPUT.parents[1] / "tools" / "install-peers", "etcd"]):
+        leave_out("the part `group` needs etcd, which could not be installed")
         chosen.only.remove("group")
     if "production" in chosen.only:
         missed += run_production(chosen, commands, output)

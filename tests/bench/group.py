@@ -18,6 +18,7 @@ from bench import etcd
 from bench.generator import SERIAL, UNIFORM, drive, fill, text
 from bench.machine import PEERS, REFERENCE, SUBJECT, BenchmarkServer
 from bench.quorum import CLIENTS, KEYS, SET, Row, await_shard, in_pairs, rate_row, shard
+from campaigns.not_run import not_run
 from support.servers import ServerProcess, packaged_program, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.systems.quorum import AOF
@@ -76,7 +77,7 @@ def writes_beside_redis(primary: BenchmarkServer, command: list[str], turns: int
     """Redis gets the better of two ways to send WAITAOF: after the reply to SET, or in one packet with it."""
     with shard(REFERENCE, command, ALWAYS) as redis:
         if redis.value("COMMAND", "INFO", "WAITAOF") == [None]:
-            raise SystemExit(f"{redis.description()} has no WAITAOF: see tools/install-peers.")
+            not_run(f"{redis.description()} has no WAITAOF: see tools/install-peers.")
         ours, theirs = in_pairs(
             lambda turn: rate(primary, [SET], 1, turn),
             lambda turn: max(rate(redis, [SET, WAITAOF], depth, turn) for depth in (1, 2)),

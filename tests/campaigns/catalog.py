@@ -113,6 +113,14 @@ SERVER: Final = {
         size="100,000 rounds",
         minutes=10,
     ),
+    "bench-instructions": Campaign(
+        "Requests need no more instructions or system calls than in the previous release",
+        only(f"{FIXED} bench.instructions"),
+        small=[],  # it compiles that release
+        full=[""],
+        size="every load and command of the benchmarks",
+        minutes=15,
+    ),
     "slopes": Campaign(
         "No operation leaks memory",
         only("scaling.slopes"),
@@ -146,6 +154,14 @@ PERSISTENCE: Final = {
         small=["server --cycles 1 --seed {seed}", "embedded --rounds 1 --writers 2 --seed {seed}"],
         full=["server --cycles 200 --seed {seed}", "embedded --rounds 200 --seed {seed}"],
         size="200 kills of each",
+        minutes=5,
+    ),
+    "memory-limit": Campaign(
+        "Saves and full syncs succeed in a container whose memory is three quarters full",
+        only("campaigns.memory_limit"),
+        small=[],  # it creates a control group
+        full=[""],
+        size="1.5 GB",
         minutes=5,
     ),
 }
@@ -204,12 +220,32 @@ FAILOVER: Final = {
         size="300 faults in each of five topologies",
         minutes=8,
     ),
+    "maintenance": Campaign(
+        "Clients and job queues lose no write while a group fails over, or is upgraded from the previous release",
+        {
+            "jobs": "campaigns.maintenance.run",
+            "queues": "campaigns.queues.run",
+            "clients": "campaigns.clients.run",
+        },
+        small=[
+            "jobs --job restart --megabytes 1 --rate 0.5",
+            "queues --library rq --kills 1 --seed {seed}",
+            "clients --client redis-py --access plain --fault crash --members 1",
+        ],
+        full=[
+            *[f"jobs --job {job}" for job in ("upgrade", "restart", "rotate", "replace")],
+            *[f"queues --library {name} --seed {{seed}}" for name in ("rq", "celery", "bullmq")],
+            *[f"clients --access {access}" for access in ("plain", "password", "tls")],
+        ],
+        size="four jobs on 1 GB; 20 kills under each of three job queues; every tested client",
+        minutes=9,
+    ),
     "sentinels": Campaign(
         "Simulated Sentinels keep their safety rules under faults",
-        only("sim.sentinel.campaign"),
-        small=["--seeds 2 --sound-only --first {seed}"],
-        full=["--seeds 5000 --first {seed}"],
-        size="5,000 histories, and the mutants",
+        {"histories": "sim.sentinel.campaign", "burst": "sim.sentinel.burst"},
+        small=["histories --seeds 2 --sound-only --first {seed}", "burst --primaries 4 --dead 2 --seeds 1"],
+        full=["histories --seeds 5000 --first {seed}", "burst --primaries 1000 --dead 200"],
+        size="5,000 histories, the mutants, and 200 of 1,000 primaries failing at once",
         minutes=15,
     ),
     "partitions": Campaign(
@@ -281,7 +317,7 @@ TOOLS: Final = {
             # Each scenario's name matches exactly one of these patterns.
             *[
                 f"single '{names}'"
-                for names in ("[a-e]*", "f*", "[g-q]*", "re[a-r]*", "re[s-z]*", "r[!e]*", "[s-z]*")
+                for names in ("[a-e]*", "f*", "[g-q]*", "re[a-r]*", "re[s-z]*", "r[f-z]*", "[s-z]*")
             ],
             *["double --count 1250 --seed {seed}"] * 4,
             "single --doctor --count 12",
@@ -306,6 +342,56 @@ TOOLS: Final = {
         minutes=10,
         needs_peers=True,
     ),
+    "standby": Campaign(
+        "A distant standby site stays equal through cuts, failovers, reshards and switchovers",
+        only("campaigns.standby.run"),
+        small=["--pair server,server --steps switch --rate 50 --keys 50 --round-trip-ms 2 --seed {seed}"],
+        full=[f"--pair {pair} --seed {{seed}}" for pair in ("clusters", "sentinel-group", "groups")],
+        size="19 steps for each of three pairs of sites",
+        minutes=15,
+    ),
+    "ordinary-days": Campaign(
+        "`doctor` and `stat` give no false warning during routine jobs",
+        only("campaigns.ordinary_days.run"),
+        small=["--jobs remove-replica --makes gossamer --phase-seconds 0.5"],
+        full=[f"--makes {make}" for make in ("gossamer", "redis", "valkey")],
+        size="every job on Gossamer, Redis and Valkey",
+        minutes=14,
+    ),
+    "size": Campaign(
+        "Routine jobs succeed on large data, with default settings and under writes",
+        only("campaigns.size.run"),
+        small=["tools/restore --gigabytes 0.01 --write-rate 0.5"],
+        full=[
+            "group/restart-follower group/rolling-restart",
+            "group/crash-primary group/replace-member",
+            "group/stop-all group/crash-all",
+            "sentinel",
+            "cluster",
+            "tools/restore tools/restore-archive tools/live-copy",
+            "tools/switchover",
+            "redis/restore redis/restore-archive",
+            "redis/live-copy redis/switchover",
+        ],
+        size="4 GB, which needs 22 GB of memory and an otherwise idle machine",
+        minutes=15,
+    ),
+    "transfers": Campaign(
+        "A backup and a restore succeed through a slow S3 server",
+        only("campaigns.slow_transfers"),
+        small=["--seconds 1"],
+        full=[""],
+        size="five minutes each",
+        minutes=11,
+    ),
+    "cloud-stores": Campaign(
+        "The backup jobs work on an emulator of Azure's store and an imitation of Google's",
+        only("campaigns.cloud_stores"),
+        small=["--only google --jobs backup"],
+        full=["--only azure", "--only google"],
+        size="every job",
+        minutes=3,
+    ),
     "conversions": Campaign(
         "`gossamer rdb convert` keeps every key, or lists it as lost",
         only("campaigns.conversions"),
@@ -325,7 +411,79 @@ TOOLS: Final = {
     ),
 }
 
-DEPLOYMENT: Final = {}
+# Every scenario on every variant would take over five hours. Here each scenario and each variant runs at least once.
+ON_KUBERNETES = (
+    ("group", "delete_primary,delete_all,delete_all_and_volume,torn_aof,rolling_restart"),
+    ("group", "invalid_config,on_delete,scale,rotate_password,replace_password,metrics"),
+    ("group", "reinstall,restore,scale_with_helm_3,upgrade_chart"),
+    ("group", "partition,freeze,power_off"),
+    ("group", "node_loses_api,failover_without_dns,failover_without_api,drain"),
+    ("group-tls", "renew_certificate,rolling_restart,partition"),
+    ("sentinel", "delete_primary,delete_all_and_volume,convert,partition"),
+    ("sentinel", "upgrade"),
+    ("cluster", "placement,delete_primary,scale,upgrade_chart"),
+    ("sentinel-quorum", "delete_primary,power_off"),
+    ("cluster-quorum", "placement,delete_primary,partition"),
+)
+
+# All of these build or download for minutes, so they have no small size.
+DEPLOYMENT: Final = {
+    "kubernetes": Campaign(
+        "The image and the chart keep their data on three real Kubernetes nodes that fail",
+        only("campaigns.kubernetes.run"),
+        small=[],
+        full=[
+            "--variants standalone --scenarios delete_primary,torn_aof,restore,reinstall",  # this compiles the image
+            *[
+                f"--wheel build/wheel --interpreted --repeat 2 --variants {variant} --scenarios {names}"
+                for variant, names in ON_KUBERNETES
+            ],
+        ],
+        size="each scenario and each variant of the chart, but not every combination",
+        minutes=15,
+    ),
+    "drop-in": Campaign(
+        "Compose files under Podman, and Debian's unit under systemd, switch to Gossamer and back",
+        only("campaigns.drop_in.run"),
+        small=[],
+        full=[""],
+        size="every case",
+        minutes=28,
+    ),
+    "platforms": Campaign(
+        "The wheels work with each Python, on emulated Arm and in Wine, and the source builds for macOS",
+        only("PYTHONPATH=tests:. campaigns.platforms.run"),
+        small=[],
+        full=[f"--only {part}" for part in ("wheels", "pythons", "arm", "macos", "windows")],
+        size="all five parts",
+        minutes=30,
+        preparation="make .venv/.stamps/dist-tools",
+    ),
+    "versions": Campaign(
+        "The test kit works with old and new releases of Python, redis-py, valkey-py and pytest",
+        only("PYTHONPATH=tools try_versions"),
+        small=[],
+        full=["oldest newest", "lua-5.1 fallback pytest-6", "redis-5 redis-6 redis-7"],
+        size="eight environments",
+        minutes=6,
+    ),
+    "lower-bounds": Campaign(
+        "Each feature works with the oldest allowed version of its libraries",
+        only("PYTHONPATH=tools try_lower_bounds"),
+        small=[],
+        full=[""],
+        size="every dependency",
+        minutes=8,
+    ),
+    "installs": Campaign(
+        "A wheel and a Git URL install a working server, backup tool and fixture",
+        only("make installs"),
+        small=[],  # other stages of CI run the full size
+        full=[""],
+        size="both",
+        minutes=3,
+    ),
+}
 
 SUITES: Final = {
     "suite": Campaign(
@@ -383,7 +541,69 @@ SUITES: Final = {
     ),
 }
 
-BENCHMARKS: Final = {}
+
+def benchmark(purpose: str, program: str, small: str, size: str, minutes: float) -> Campaign:
+    return Campaign(purpose, only(program), [small], [""], size, minutes)
+
+
+BENCHMARKS: Final = {
+    "bench": benchmark(
+        "Speed, memory, restarts and recovery beside Redis and Valkey; it rewrites docs/benchmarks.md",
+        "bench", "--only production --rows sessions --pipeline 16 --quick", "about an hour", 60,
+    ),
+    "bench-compression": benchmark(
+        "Memory, speed, saves and cache misses with compression",
+        f"{FIXED} bench.compression", "--quick --megabytes 1", "500 MB", 15,
+    ),
+    "bench-io-threads": benchmark(
+        "Requests a second with and without `io-threads`",
+        f"{FIXED} bench.io_threads", "--quick --bursts 2 --pairs 2 --requests 1000", "61 bursts and 21 runs", 15,
+    ),
+    "bench-modules": benchmark(
+        "The built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), and on three shards",
+        "bench.modules", "vectorsets --sizes 200", "about 8 minutes", 8,
+    ),
+    "bench-browse": benchmark(
+        "The data browser's time to the first rows, slowest command and memory",
+        "bench.browse", "--keys 51000", "five million keys", 10,
+    ),
+    "bench-embedded": benchmark(
+        "`gossamer.open()` beside diskcache", "bench.embedded_times", "--batches 1", "every operation", 2,
+    ),
+    "bench-standby": benchmark(
+        "The lag and the cost of a standby site, and the times of a switchover and a promotion",
+        f"{FIXED} bench.standby", "--keys 1000 --rate 200 --seconds 1 --only-lag --round-trip-ms 2",
+        "a million keys", 5,
+    ),
+    "kit": benchmark(
+        "The test kit beside fakeredis and redis-server",
+        "bench.kit_times", "--batches 1 --failovers 1", "every operation", 3,
+    ),
+    "failovers": benchmark(
+        "Failover times of our Sentinels beside those of redis-sentinel",
+        "bench.failover_times", "--runs 1", "20 failovers each", 5,
+    ),
+    "reshards": benchmark(
+        "The time of a reshard beside valkey-cli's, and its effect on clients",
+        "bench.reshard_times", "--keys 1000", "one reshard with each tool", 5,
+    ),
+    "moves": benchmark(
+        "The move of a cluster to Valkey and back, while clients write",
+        "bench.move_times", "--megabytes 1 --rate 100 --replicas 0", "one move in each direction", 10,
+    ),
+    "cluster-costs": benchmark(
+        "What Cluster costs a server, a command and a key",
+        "bench.cluster_costs", "--only replies,modules", "every cost", 10,
+    ),
+    "cluster-figures": benchmark(
+        "Failovers, migrations and partitions of clusters beside Redis and Valkey",
+        "bench.cluster_figures", "--runs 1 --only 9", "100 runs", 60,
+    ),
+    "scaling": benchmark(
+        "The commands whose time grows faster with the data than on redis-server",
+        "scaling", "--size 100 --only zadd", "every command at 1,000 and 4,000 elements", 10,
+    ),
+}  # fmt: skip
 
 AREAS: Final = {
     "server": SERVER,

@@ -67,7 +67,7 @@ def run_slice(name: str, arguments: str, log: Path) -> tuple[str, str]:
         process = subprocess.Popen(
             [sys.executable, "-m", "campaigns.start", "--once", name, *shlex.split(arguments)],
             cwd=ROOT, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT, start_new_session=True,
-            env={**os.environ, not_run.REASON_FILE: str(reason)},
+            env={**os.environ, not_run.REASON_FILE: str(reason), "GOSSAMER_BENCH_BOUNDS": "1"},
             # A shell starts a background job with SIGINT ignored, and children inherit that.
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
         )  # fmt: skip

@@ -99,16 +99,13 @@ def prepare(campaign: Campaign) -> None:
 
 def with_all_peers(campaign: Campaign, status: int) -> int:
     """Such programs use the releases that they find, which helps a contributor, but is not the whole campaign."""
-    if status or not campaign.needs_peers:
-        return status
-    from support.servers import CURRENT_PEERS, PEERS, RELEASES, ServerAbsent, program_of
+    if status == 0 and campaign.needs_peers:
+        # Imported here, because the list of campaigns needs no installed Gossamer.
+        from campaigns.prerequisites import require_servers
+        from support.servers import PEERS, RELEASES
 
-    for kind in sorted({*PEERS.values(), *CURRENT_PEERS.values(), *RELEASES}):
-        try:
-            program_of(kind)
-        except ServerAbsent:
-            not_run(f"the part with {kind}, which `.ci/run peers` installs")
-    return 0
+        require_servers(*PEERS.values(), *RELEASES)
+    return status
 
 
 def check_arguments(campaign: Campaign, slices: Sequence[str]) -> int:

@@ -38,7 +38,8 @@ def test_every_program_is_in_a_campaign():
         if re.search(r"(?m)^if __name__", path.read_text(encoding="utf-8"))
     }
     listed = {word for each in CAMPAIGNS.values() for text in each.programs.values() for word in text.split()}
-    assert programs - listed == {"campaigns.start", "campaigns.proof", "campaigns.parse_only"}
+    runners = {"campaigns.start", "campaigns.proof", "campaigns.parse_only"}
+    assert programs - listed - runners == {"sim.quorum.traces"}  # which only writes the expected traces
 
 
 def test_an_area_and_a_campaign_never_have_the_same_name():

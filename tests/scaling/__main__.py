@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import sys
 from collections.abc import Iterator
 
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, chosen_commands
+from campaigns.not_run import finish
 from scaling.scenarios import Scenario, all_scenarios
 from scaling.servers import ServerStage
 from support.in_process.engines import new_engine
@@ -119,4 +119,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    finish(bool(main()))

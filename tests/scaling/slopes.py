@@ -6,9 +6,9 @@ Owns: what counts as a slope. Must not know: what the rounds do.
 from __future__ import annotations
 
 import argparse
-import sys
 
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer, chosen_commands
+from campaigns.not_run import finish
 from scaling.rounds import SERVER_ROUNDS, Round
 from scaling.snapshot_rounds import resident_sizes
 from support.servers import ServerProcess
@@ -91,4 +91,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    finish(bool(main()))
