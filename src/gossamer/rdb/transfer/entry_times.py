@@ -125,13 +125,6 @@ def with_fields_expiring(entries: list[Entry], after_ms: i64, until_ms: i64) -> 
     ]
 
 
-def any_expiring(entries: list[Entry]) -> bool:
-    for entry in entries:
-        if entry.expire_at_ms >= 0:
-            return True
-    return False
-
-
 def persist(entries: list[Entry]) -> None:
     """Remove the expiry times of keys."""
     for entry in entries:
