@@ -12,6 +12,7 @@ from sim.tools.kit import KitWorld
 from sim.tools.model import Model
 from sim.tools.scenarios.members import KEYS, cluster_of, list_in_dns, shard_with
 from sim.tools.systems import Cluster, own_row, table_of
+from sim.tools.world import HOST
 
 pytestmark = pytest.mark.slow
 
@@ -74,6 +75,18 @@ def test_a_reshard_finds_the_successor_of_a_new_primary_that_died_before_its_fir
     world.succeed(f"cluster forget {source} {dead.id}")
     world.succeed(reshard)
     assert set(shard_with(cluster)) == set(replicas) and not model.differences()
+
+
+def test_a_name_with_several_addresses_is_explained_if_nodes_are_missing(world):
+    cluster = cluster_of(world, "a0, b0")
+    port = cluster.add_spare("n0").port
+    world.names |= {"nodes": [HOST, "127.0.0.2", "127.0.0.3"], "single": [HOST, "::1"]}
+    created = world.run(f"cluster create nodes:{port} --replicas 1")
+    assert created.status == 1 and "nodes has 3 addresses" in created.text and "1 nodes" not in created.text
+    assert f"`gossamer cluster join --dns nodes:{port} --replicas 1 --once`" in created.text
+    assert "not possible with 1 nodes" in world.run(f"cluster create single:{port}").text  # as in redis-cli
+    moved = world.run(f"cluster move {cluster.servers[0]} --to nodes:{port} --yes")
+    assert moved.status == 1 and "nodes has 3 addresses" in moved.text
 
 
 def test_a_move_resumes_from_a_journal_of_0_6_0_after_a_failover(world):

@@ -16,11 +16,13 @@ from typing import Final
 from gossamer.config.group import MEMBERS_MIN
 from gossamer.ops.cluster.bans import wait_out_bans
 from gossamer.ops.cluster.check import check, listing
+from gossamer.ops.cluster.dns_lookup import shared_name
 from gossamer.ops.cluster.plan import RESUME, Journal
 from gossamer.ops.cluster.quorum_checks import quorum_of, wait_for_members
 from gossamer.ops.cluster.spread import distribute, interleave
 from gossamer.ops.cluster.view import ClusterView, Member, ip_of, join_named, replicas_of, serving
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.commands import Command
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.common.session import Session, Stop, stop_on
 from gossamer.ops.common.targets import Address
@@ -183,12 +185,7 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
     replicas = layout.replicas
     count = len(view.members) // (replicas + 1)
     if count < PRIMARIES_MIN:
-        raise Stop(
-            "*** ERROR: Invalid configuration for cluster creation.\n"
-            f"*** {session.product} Cluster requires at least {PRIMARIES_MIN} {session.primary} nodes.\n"
-            f"*** This is not possible with {len(view.members)} nodes and {replicas} replicas per node.\n"
-            f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required."
-        )
+        raise too_few_nodes(session, replicas)
     session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
     ranges, owners = slot_ranges(count), {member.me.slots[0]: member for member in serving(view.members)}
     shards = [
@@ -205,6 +202,23 @@ def plan_roles(session: Session, view: ClusterView, layout: CreateOptions) -> Ro
         role_plan.primary_of[replica.node_id] = primary.node_id
     report_spread(session, attached)
     return role_plan
+
+
+def too_few_nodes(session: Session, replicas: int) -> Stop:
+    """The error of redis-cli, unless one name was meant for several nodes."""
+    seeds = session.options.seeds
+    problem = f"This is not possible with {len(seeds)} nodes and {replicas} replicas per node."
+    remedy = ""
+    if shared := shared_name(seeds):
+        address, problem = shared
+        command = Command("cluster join", "", ("--dns", str(address), "--replicas", str(replicas), "--once"))
+        remedy = f"\n*** Name each node, or run {command} with the same connection options."
+    return Stop(
+        "*** ERROR: Invalid configuration for cluster creation.\n"
+        f"*** {session.product} Cluster requires at least {PRIMARIES_MIN} {session.primary} nodes.\n"
+        f"*** {problem}\n"
+        f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required.{remedy}"
+    )
 
 
 def fill_shards(

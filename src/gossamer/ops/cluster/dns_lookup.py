@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ipaddress
 import socket
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from gossamer.ops.common import runtime
@@ -24,6 +25,22 @@ DNS_PORT: Final = 53
 
 class NoAnswer(Exception):
     """DNS gave no answer. This is different from the answer that there are no records."""
+
+
+def shared_name(addresses: Sequence[Address]) -> tuple[Address, str] | None:
+    """The first name that stands for several machines, with a sentence that says so.
+
+    One machine may have an IPv4 and an IPv6 address, so the families are counted apart.
+    """
+    for address in addresses:
+        try:
+            hosts = set(() if address.path else runtime.resolve(address.host))
+        except (OSError, UnicodeError):  # only a jump host may know the name
+            continue
+        ipv6 = sum(":" in host for host in hosts)
+        if (count := max(ipv6, len(hosts) - ipv6)) > 1:
+            return address, f"{address.host} has {count} addresses, but a name counts as one node."
+    return None
 
 
 class Lookup:

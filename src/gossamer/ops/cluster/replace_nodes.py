@@ -30,6 +30,7 @@ from gossamer.ops.cluster.create import (
     replicate,
     wait_to_join,
 )
+from gossamer.ops.cluster.dns_lookup import shared_name
 from gossamer.ops.cluster.earlier_run import EarlierRun, resumed_view
 from gossamer.ops.cluster.members import (
     confirm_forgotten,
@@ -223,9 +224,10 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
     if newcomers:
         check_newcomers(session, view, newcomers)
     if len(new) < len(primaries):
+        shared = shared_name([member.address for member in new])
         raise Stop(
             f"[ERR] {number_of(len(primaries), 'shard needs', 'shards need')} as many new nodes at least; "
-            f"{number_of(len(new), 'was', 'were')} named."
+            f"{number_of(len(new), 'was', 'were')} named." + (f" {shared[1]}" if shared else "")
         )
     fill_shards(groups, new, {})
     if not all(groups):
