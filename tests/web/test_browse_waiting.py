@@ -238,6 +238,22 @@ def test_commands_about_a_slot_ask_its_owner(tab):
         tab.wait(".is-error", "read-only")
 
 
+def test_the_key_list_shows_that_the_cluster_is_down(tab):
+    with (
+        ClusterOfProcesses(["redis-server"], 3) as cluster,
+        Browse(f"127.0.0.1:{cluster.nodes[0].port}") as page,
+    ):
+        first, _, last = cluster.nodes
+        first.value("SET", "b", 1)
+        for node in cluster.nodes:
+            node.value("CONFIG", "SET", "cluster-node-timeout", 500)
+        os.kill(last.pid, signal.SIGKILL)
+        wait_until(lambda: first.call("GET", "b").is_error, WAIT_S, "CLUSTERDOWN")
+        tab.open(page, "keys")
+        tab.wait(".warning", "CLUSTERDOWN")
+        assert "Searching" not in tab.text("main")
+
+
 def test_the_header_names_the_sentinel_deployment(tab):
     with SentinelGroup(["redis-server"], ["redis-server"], 1, 60_000) as group:
         with Browse(f"sentinel://127.0.0.1:{group.sentinels[0].port}/{NAME}") as page:

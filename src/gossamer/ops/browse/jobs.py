@@ -12,7 +12,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-from gossamer.ops.browse.source import FAILURES
+from gossamer.ops.browse.source import FAILURES, DataSource, SourceRouter
 from gossamer.ops.browse.text import OUT_OF_MEMORY, BrowseError, Document
 from gossamer.ops.common import runtime
 from gossamer.ops.common.guard import Blocked
@@ -38,6 +38,7 @@ class Job:
         self.state = "running"
         self.error = ""
         self.is_queued = False
+        self.routers: list[SourceRouter] = []
         self.stopped = runtime.new_event()
         self.ended = runtime.new_event()
         self.started_s = self.polled_s = self.progressed_s = self.ended_s = runtime.monotonic()
@@ -63,6 +64,11 @@ class Job:
         finally:
             self.ended_s = runtime.monotonic()
             self.ended.set()
+
+    def new_router(self, source: DataSource) -> SourceRouter:
+        """A router whose reason for waiting is part of the job's status."""
+        self.routers.append(router := SourceRouter(source))
+        return router
 
     def pause(self, seconds: float = 0.0) -> None:
         """Wait after a step that has succeeded. Raises Cancelled."""
@@ -101,6 +107,7 @@ class Job:
             "state": state,
             "error": self.error,
             "queued": self.is_queued,
+            "waiting": [problem for router in self.routers if (problem := router.problem)],
             "stalled_ms": int(1000 * max(now_s - self.progressed_s, 0)) if state == "running" else 0,
         }
 

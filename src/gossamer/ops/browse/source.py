@@ -238,7 +238,18 @@ class SourceRouter(SystemRouter):
         Router.__init__(self, source.target.seeds[0], access)
         self.connect_link = connect_without_touch
         self.source, self.target, self.failover_check = source, source.target, source.failover_check
+        self.problem = ""  # why requests are being repeated, such as CLUSTERDOWN; read by other threads
         self.adopt(source.system)
+
+    def attempt(self, requests: Sequence[Request]) -> None:
+        super().attempt(requests)
+        self.problem = next((request.problem for request in requests if request.problem), "")
+
+    def run(self, requests: Sequence[Request], is_repeatable: bool = True) -> None:
+        try:
+            super().run(requests, is_repeatable)
+        finally:
+            self.problem = ""
 
 
 class Key:

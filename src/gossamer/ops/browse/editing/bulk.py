@@ -46,7 +46,7 @@ class BulkChange(Job):
         source, wanted, index = self.preview.source, self.preview.filter, self.preview.index
         is_named = not self.preview.names.needs_walk()
         try:
-            with source.changing(), SourceRouter(source) as router:
+            with source.changing(), self.new_router(source) as router:
                 self.pause()  # the job may have been stopped while it waited for the server
                 # A cluster needs a transaction for each slot, which is slow. It is spent on the keys whose type or
                 # TTL the user has chosen or seen: beyond the first batch, a pattern selects by name alone.

@@ -187,7 +187,9 @@ class KeyWalk:
         return {
             "total": sum(shard.total for shard in shards),
             "examined": sum(s.total if s.is_done else min(s.examined, s.total * 99 // 100) for s in shards),
-            "waiting": [shard.problem for shard in shards if shard.problem],
+            "waiting": [
+                problem for problem in (*(each.problem for each in shards), self.router.problem) if problem
+            ],
             "notes": list(self.notes),
             "databases": sorted(self.databases),
         }

@@ -99,7 +99,7 @@ class Export(Job):
 
     def work(self) -> None:
         file = Spool()
-        with SourceRouter(self.preview.source) as router:
+        with self.new_router(self.preview.source) as router:
             (self.write_rdb if self.format == "rdb" else self.write_csv)(router, file)
         self.problems += problem_lines(self.tally)
         if not self.tally.written:

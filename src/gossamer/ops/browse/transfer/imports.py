@@ -127,7 +127,7 @@ class ImportPreview(Job):
     def work(self) -> None:
         tally = KeyTally()
         with (
-            SourceRouter(self.target) as router,
+            self.new_router(self.target) as router,
             self.upload.reading(self.into_db, tally, self.progress) as reader,
             closing(reader.batches()) as batches,
         ):
@@ -211,7 +211,7 @@ class Import(Job):
         preview, self.preview = self.preview, None  # a finished job does not keep the file
         assert preview is not None
         try:
-            with preview.target.changing(), SourceRouter(preview.target) as router:
+            with preview.target.changing(), self.new_router(preview.target) as router:
                 self.pause()  # the job may have been stopped while it waited for the server
                 self.write(preview, router)
         finally:

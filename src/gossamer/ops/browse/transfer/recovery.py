@@ -318,7 +318,7 @@ class Restore(Job):
             with (
                 self.live.changing(),
                 SourceRouter(self.backup) as backup,
-                SourceRouter(self.live) as live,
+                self.new_router(self.live) as live,
                 CheckingRouter(live) as checking,
             ):
                 for versions, verdict in self.batches:

@@ -280,10 +280,8 @@ export function keyTree(refresh, selection, reopen) {
       rows = new Map(built.map((row) => [row.rowId, row]));
       list.hidden = !built.length;
       message.hidden = built.length > 0;
-      fill(
-        message,
-        scan.state === "complete" ? "No keys found" : scan.state === "running" ? "Searching…" : "No keys so far",
-      );
+      const searches = scan.state === "running" && !scan.waiting?.length;
+      fill(message, scan.state === "complete" ? "No keys found" : searches ? "Searching…" : "No keys so far");
       markSelected();
       if (revealsSelected && rows.has(selectedId)) {
         rows.get(selectedId).scrollIntoView({ block: "nearest" });

@@ -40,10 +40,9 @@ export function progressLine() {
         job.error && notice(job.error, "error"),
         job.state === "running" && job.queued && notice("Queued: this begins when another tab's search has ended."),
         job.stalled_ms >= STALLED_MS &&
+          !job.waiting?.length &&
           notice(`No progress for ${duration(job.stalled_ms)}. A server may be busy or unreachable.`, "warning"),
-        (job.waiting ?? []).map((reason) =>
-          notice(`Waiting for a server, whose keys are still missing. ${reason}`, "warning"),
-        ),
+        (job.waiting ?? []).map((reason) => notice(`Waiting for a server. ${reason}`, "warning")),
         (job.notes ?? []).map((note) => notice(note)),
         more,
       ]
