@@ -79,6 +79,7 @@ def open_snapshot(arguments: Arguments, location: str, resources: ExitStack) -> 
     """Open a file, backup or data directory: locate it now, to report errors early, and load it in the background."""
     from gossamer.ops.backup.origins import Choice, parts_of
     from gossamer.ops.browse.snapshots import SnapshotSource
+    from gossamer.ops.data.aof_files import is_whole_aof
     from gossamer.ops.data.dataset import Scope
     from gossamer.ops.data.locations import Kind, is_embedded, locate
 
@@ -86,6 +87,8 @@ def open_snapshot(arguments: Arguments, location: str, resources: ExitStack) -> 
     if found.kind is Kind.SERVER and not is_embedded(found.text):
         raise UsageError("--backup needs a backup store or an RDB file, not a server")
     kind = {Kind.FOLDER: "backup", Kind.FILES: "file"}.get(found.kind, "directory")
+    if is_whole_aof(found.text):
+        kind = "file"
     source = SnapshotSource(without_passwords(location), kind, max(arguments.scan_rate, DEFAULT_SCAN_RATE))
     resources.callback(source.close)
     if kind == "directory":

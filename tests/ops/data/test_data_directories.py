@@ -70,6 +70,33 @@ def test_a_single_file_aof_is_read_without_its_torn_end(redis_pair, tmp_path):
     assert list(contents(tmp_path).values()) == [SET + SET[:9]]
 
 
+SNAPSHOT = b"REDIS0009\xfe\0\0\3old\1v\xff" + bytes(8)
+
+
+@pytest.mark.parametrize("preamble", [SNAPSHOT, b""], ids=["preamble", "commands"])
+def test_the_single_aof_of_redis_6_can_be_named_itself(redis_pair, tmp_path, preamble):
+    (path := tmp_path / "appendonly.aof").write_bytes(preamble + SET)
+    (tmp_path / "other.aof").write_bytes(SET.replace(b"a", b"b"))
+    succeeds("restore", path, redis_pair[1])
+    assert sorted(do(redis_pair[1], "KEYS *")) == [b"a", *[b"old"] * bool(preamble)]
+    succeeds("compare", path, redis_pair[1])
+    assert "a" in succeeds("rdb", "-c", "justkeys", path).split()
+    refusal = fails("restore", path.rename(tmp_path / "appendonly.bak"), redis_pair[0])
+    assert "append-only file" in refusal and "ends in .aof" in refusal
+
+
+def test_a_part_of_an_aof_is_not_taken_for_the_whole(redis_pair, tmp_path):
+    """After an upgrade from Redis 6, the base has the name of the old single file."""
+    (base := tmp_path / "appendonly.aof").write_bytes(SNAPSHOT)
+    (increment := tmp_path / "appendonly.aof.1.incr.aof").write_bytes(SET)
+    (tmp_path / "appendonly.aof.manifest").write_text(
+        f"file {base.name} seq 1 type b\nfile {increment.name} seq 1 type i\n"
+    )
+    assert "name the directory" in fails("restore", increment, redis_pair[1])
+    succeeds("restore", base, redis_pair[1])
+    assert sorted(do(redis_pair[1], "KEYS *")) == [b"a", b"old"]
+
+
 @pytest.mark.parametrize(
     "damage",
     [

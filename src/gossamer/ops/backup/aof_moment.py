@@ -8,14 +8,13 @@ Invariant: the AOF is only read, and its server may be running.
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 from dataclasses import replace
 
 from gossamer.ops.backup.aof_source import data_directory_of, replayed
 from gossamer.ops.backup.archive import moment_text
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.aof_files import only_aof_at
+from gossamer.ops.data.aof_files import name_of, only_aof_at
 from gossamer.ops.data.dataset import DataError, Part, PrintLine, now_ms
 from gossamer.ops.data.node_files import slots_of_node
 from gossamer.ops.files.aof_reading import OpenAof
@@ -34,8 +33,7 @@ def aof_at_moment(
     with closing(OpenAof(only_aof_at(path))) as aof:
         search = TimeSearch(aof, until_s, Progress())
         check_time_is_covered(path, search, aof.preamble.created_s())
-        name = os.path.dirname(os.path.abspath(aof.path))
-        source = replayed(name, aof, replay_server, Progress(), search.cut, end_ms)
+        source = replayed(name_of(aof.path), aof, replay_server, Progress(), search.cut, end_ms)
     report(path, search, print_line)
     source.slots = slots_of_node(data_directory_of(aof.path))
     # Those are the shard's slots of today. If one has moved here since, --exact would delete all its keys.

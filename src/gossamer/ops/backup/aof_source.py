@@ -16,7 +16,7 @@ from gossamer.ops.backup.replay import replaying
 from gossamer.ops.backup.scratch import ScratchServer
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.aof_files import files_of, finished_files, only_aof_at
+from gossamer.ops.data.aof_files import files_of, finished_files, name_of, only_aof_at
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError, Scope, now_ms
 from gossamer.ops.data.locations import is_embedded
@@ -155,17 +155,21 @@ def aof_source(path: str, replay_server: str = "", ignores_snapshots: bool = Fal
     """
     aof = only_aof_at(path)
     base, *increments = files_of(aof)
-    folder, directory = os.path.dirname(os.path.abspath(aof)), data_directory_of(aof)
+    directory = data_directory_of(aof)
     is_data_directory = os.path.abspath(path) == directory
     if not is_data_directory and base.endswith(".rdb") and not any(map(os.path.getsize, increments)):
         source = file_source(base)
     else:
         with closing(OpenAof(aof)) as opened:
-            source = replayed(directory if is_data_directory else folder, opened, replay_server, Progress())
+            if path == base and 0 < opened.preamble.size_bytes == opened.size_bytes():
+                return file_source(base)  # only a snapshot, which needs no server
+            source = replayed(
+                directory if is_data_directory else name_of(aof), opened, replay_server, Progress()
+            )
     snapshots = snapshots_beside_aof(path) if is_data_directory and not ignores_snapshots else []
     if snapshots and not always_uses_aof(directory, aof):
         if not have_same_data(source, snapshots):
-            choice = f"a directory with only {os.path.basename(aof)}" if base == aof else os.path.dirname(aof)
+            choice = aof if base == aof else os.path.dirname(aof)
             raise DataError(
                 f"{path} has an append-only file and a snapshot with different data; name {choice} if its server "
                 f"runs with `appendonly yes`, otherwise {snapshots[0]}"

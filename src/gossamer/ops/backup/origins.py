@@ -182,7 +182,7 @@ def parts_of(
     if location.kind is not Kind.AOF and (choice.to_ms != NEWEST_SNAPSHOT or choice.system):
         raise DataError(
             f"{without_passwords(word)} is not a backup store, which --to and --system need; "
-            "--to also works on a directory with an append-only file"
+            "--to also works on an append-only file"
         )
     if choice.key is not None:
         print_line(f"warning: {without_passwords(word)} is not a backup store, so --key-file has no effect")

@@ -34,14 +34,21 @@ def is_manifest(path: str) -> bool:
     )
 
 
+def is_whole_aof(path: str) -> bool:
+    """Only the name tells: a part of a newer AOF has the same format."""
+    return path.endswith(".aof") and not path.endswith(PART_SUFFIXES) and os.path.isfile(path)
+
+
 def manifests_in(folder: str) -> list[str]:
     return list(filter(is_manifest, finished_files(folder, f"*{MANIFEST_SUFFIX}")))
 
 
 def aofs_at(path: str) -> list[str]:
-    """The AOFs of a data directory, of an AOF directory, or of a manifest."""
+    """The AOFs of a data directory, of an AOF directory, or of one file: a manifest, or a whole AOF."""
     if not os.path.isdir(path):
-        return [path] if is_manifest(path) else []
+        if os.path.isfile(manifest := path + MANIFEST_SUFFIX) and path.endswith(".aof"):
+            return [manifest]  # Redis 7 makes an earlier release's file the base, under its old name
+        return [path] if is_manifest(path) or is_whole_aof(path) else []
     folders = [
         os.path.join(path, name) for name in sorted(glob.glob("*", root_dir=path)) if not is_name(name)
     ]
@@ -50,7 +57,7 @@ def aofs_at(path: str) -> list[str]:
     usual = os.path.join(path, AOF_DIRECTORY)
     if os.path.isdir(usual) and (not os.access(usual, os.R_OK | os.X_OK) or finished_files(usual, "*.aof")):
         return [os.path.join(usual, f"appendonly.aof{MANIFEST_SUFFIX}")]  # reading it reports the problem
-    return [each for each in finished_files(path, "*.aof") if not each.endswith(PART_SUFFIXES)]
+    return [each for each in finished_files(path, "*.aof") if is_whole_aof(each)]
 
 
 def only_aof_at(path: str) -> str:
@@ -74,6 +81,12 @@ def files_of(aof: str) -> list[str]:
     if not files:
         raise LocationError(f"{aof}: the manifest lists no file")
     return [os.path.join(os.path.dirname(aof), file.name) for file in files]
+
+
+def name_of(aof: str) -> str:
+    """What messages call an AOF: its directory, or its single file."""
+    path = os.path.abspath(aof)
+    return os.path.dirname(path) if aof.endswith(MANIFEST_SUFFIX) else path
 
 
 def has_later_writes(snapshot: str) -> bool:

@@ -27,6 +27,7 @@ LOST_UNREAD_DATA: Final = Loss("files whose data continues beyond the snapshot")
 UNREAD_AOF: Final = (
     "it is only the base of an append-only file; name its local directory, with the manifest, or its server"
 )
+UNREAD_COMMANDS: Final = "it is an append-only file, with writes after its snapshot; name an uncompressed local copy that ends in .aof"
 UNREAD_INCREMENTS: Final = (
     "it lacks the later writes of its append-only file, which you get by naming its directory"
 )
@@ -39,7 +40,7 @@ def describe_trailing_data(source: Input) -> str:
     """Describe the data that follows a snapshot. Padding and the end mark of a diskless sync do not count."""
     first = b"" if source.at_end() else source.read_exactly(1)
     if first in (b"*", b"#"):
-        return UNREAD_AOF
+        return UNREAD_COMMANDS
     return "another snapshot follows the first; name each file" if first in (b"R", b"V") else ""
 
 

@@ -34,7 +34,7 @@ ONE_FILE: Final = "`gossamer restore SERVER FILE.rdb` writes a single file"
 
 class Kind(enum.Enum):
     SERVER = enum.auto()  # a live system, or an embedded store that a program has open
-    AOF = enum.auto()  # a directory with an append-only file, or the manifest of one
+    AOF = enum.auto()  # an append-only file: its directory, its manifest, or the single file of Redis 6
     FOLDER = enum.auto()  # a backup store, one backup, or a folder of snapshots; local or remote
     FILES = enum.auto()  # a file, an object, a pattern or standard input; it may not exist
 

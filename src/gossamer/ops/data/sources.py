@@ -66,6 +66,7 @@ UNFINISHED_SNAPSHOT: Final = re.compile(
     r"temp-[0-9.]+\.rdb"
 )  # of a save or a sync that is running or was killed
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
+AOF_START: Final = re.compile(rb"\*\d|#TS:")
 MAGIC_GZIP: Final = b"\x1f\x8b"
 MAGIC_ZSTD: Final = b"\x28\xb5\x2f\xfd"
 CHUNK_BYTES: Final = 1 << 18
@@ -105,6 +106,11 @@ class SourceStream(AbstractContextManager["SourceStream"]):
         with failures(name):
             while len(self.head) < len(MAGIC_ZSTD) and (data := raw.read(CHUNK_BYTES)):
                 self.head += data
+        if AOF_START.match(self.head):
+            raise SourceError(
+                f"{name}: it holds commands, as an append-only file does; name the directory of that file's "
+                "manifest or, if it has none, a local copy that ends in .aof"
+            )
         self.taken_bytes = len(self.head)
         self.unpacked = decompressor(self.head, RawFile(self))
 

@@ -19,7 +19,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import without_passwords
 from gossamer.ops.common.whole_file import WholeFile, sync_directory
-from gossamer.ops.data.aof_files import PART_SUFFIXES, only_aof_at
+from gossamer.ops.data.aof_files import PART_SUFFIXES, aofs_at, only_aof_at
 from gossamer.ops.data.dataset import DataError, Part, PrintLine
 from gossamer.ops.data.removed_keys import NOWHERE, PRIVATE, default_directory
 from gossamer.ops.files.aof_flushes import AofFlush, FlushSearch
@@ -59,7 +59,7 @@ def aof_at(path: str) -> str:
             f"{without_passwords(path)} is no file or directory on this machine; --undo-flush reads the server's "
             "append-only file, in the directory that CONFIG GET dir shows"
         )
-    if os.path.isdir(path):
+    if os.path.isdir(path) or aofs_at(path):
         return only_aof_at(path)
     if path.endswith(PART_SUFFIXES):
         raise DataError(f"{path} is only a part of an append-only file; name its directory")
