@@ -73,11 +73,12 @@ def offered(line):
 @pytest.mark.parametrize("tool", COMMANDS)
 def test_every_subcommand_option_and_choice_is_offered(tool):
     for subcommand in subcommands_of(tool):
-        assert subcommand.name.split()[-1] in offered(subcommand.name[:-1])
+        assert (subcommand.name.split()[-1] in offered(subcommand.name[:-1])) != subcommand.is_alias
         flags = offered(f"{subcommand.name} -")
         for option in subcommand.all_options():
             if option.settings["help"] and not option.is_positional:
-                assert set(option.flags) <= flags
+                long_flags = [flag for flag in option.flags if flag.startswith("--")]
+                assert set(option.flags) - flags == set(long_flags[1:])
                 if choices := option.settings.get("choices"):
                     assert offered(f"{subcommand.name} {option.name} ") == set(choices)
         if subcommand.needs and subcommand.name != "cluster join":
@@ -110,6 +111,8 @@ def test_every_subcommand_option_and_choice_is_offered(tool):
         ("cli @orders CONFIG REW", {"REWRITE"}),
         ("cli CONFIG SET tls-auth-clients ", {"yes", "no", "optional"}),
         ("config get @orders daemon", {"daemonize"}),
+        ("config get @orders slave", set()),
+        ("config set @orders slave-read-only ", {"yes", "no"}),
         ("config set @orders daemon", set()),
         ("config set @orders hz 1 appendonly ", {"yes", "no"}),
         ("config apply @orders ", {"files"}),

@@ -56,6 +56,85 @@ def test_a_mistyped_topic_gets_a_suggestion():
     assert status == 2 and "security" in errors
 
 
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        (
+            "replication",
+            ["--replicaof HOST PORT", "gossamer help groups", "min-replicas-to-write", "WAITAOF"],
+        ),
+        ("appendonly", ["yes, no; default: no", "log every write", 'config set "$SERVER" appendonly']),
+        ("--hash-max-ziplist-entries", ["gossamer serve --hash-max-listpack-entries"]),
+        ("HSET", ["HSET key field value"]),
+        ("cluster nodes", ["CLUSTER NODES"]),
+        ("cluster nothing", ["gossamer cluster reshard"]),
+        ("streams", ["XREADGROUP", "stream-node-max-bytes"]),
+        ("pubsub", ["PUBSUB NUMSUB", "PSUBSCRIBE"]),
+        ("lua", ["EVALSHA"]),
+        ("start", ["usage: gossamer serve"]),
+    ],
+)
+def test_help_finds_directives_commands_and_features(words, expected):
+    status, output, _ = run_tool(["help", *words.split()])
+    assert (status, [text for text in expected if text not in output]) == (0, [])
+
+
+def test_help_does_not_advise_config_set_for_a_directive_that_needs_a_restart():
+    assert 'config set "$SERVER"' not in run_tool(["help", "daemonize"])[1]
+
+
+@pytest.mark.parametrize("words", [["help", "redis://:secret@host"], ["help", ""], ["replication", "--help"]])
+def test_only_help_searches_and_it_repeats_no_password(words):
+    status, output, errors = run_tool(words)
+    assert (status, output) == (2, "") and "secret" not in errors
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [
+        *((word, "'serve'") for word in ("start", "run", "up", "server", "start --help")),
+        ("standby start", "'run'"),
+        ("cluster start", "'up'"),
+        ("cluster stop", "'down'"),
+        ("stop", "'cli shutdown'"),
+        ("PING", "'cli ping'"),
+        ("set password secret", "'cli set' or 'config set'"),
+        ("switchover", "'standby switchover'"),
+        ("appendonly", "'help appendonly'"),
+    ],
+)
+def test_another_word_for_a_subcommand_gets_a_suggestion(line, meant):
+    status, _, errors = run_tool(line.split())
+    assert status != 0 and errors.endswith(f"did you mean {meant}?\n") and "secret" not in errors
+
+
+ALIASES = ("rdb report", "cluster backup", "cluster import", "cluster set-timeout")
+
+
+def test_no_page_shows_an_alias_except_for_one_line_about_redis_cli():
+    assert {name for name, each in SUBCOMMANDS.items() if each.is_alias} == set(ALIASES)
+    text = "\n".join(page.text() for page in all_pages())
+    hidden = [*ALIASES, "--simulate", "--master-id", "--only-masters", "--auth", "slave-read-only"]
+    assert [name for name in hidden if name in text] == []
+    assert "\nFor redis-cli scripts: backup, import, set-timeout." in run_tool(["cluster", "--help"])[1]
+
+
+@pytest.mark.parametrize("name", ALIASES)
+def test_an_alias_still_has_its_own_help(name):
+    assert run_tool([*name.split(), "--help"]) == run_tool(["help", *name.split()])
+    assert run_tool([*name.split(), "--help"])[1].startswith(f"usage: gossamer {name} ")
+
+
+def test_aliases_do_what_the_listed_names_do(tmp_path):
+    (path := tmp_path / "dump.rdb").write_bytes(b"REDIS0009\xfe\0\0\3key\1v\xff" + bytes(8))
+    status, report, _ = run_tool(["rdb", "report", str(path)])
+    assert (status, report) == (0, run_tool(["rdb", str(path)])[1]) and "string" in report
+    _, given = cluster_syntax.parse(
+        cluster.SUBCOMMANDS, "add-node a:1 b:1 --cluster-slave --master-id ID --simulate --auth word".split()
+    )
+    assert (given.as_replica, given.primary_id, given.dry_run, given.password) == (True, "ID", True, "word")
+
+
 @pytest.mark.parametrize("topic", [topic for topic in TOPICS if topic not in ("targets", "connection")])
 def test_the_commands_of_a_topic_parse_without_a_warning(topic, capsys):
     commands = commands_of(topic, dict.fromkeys(("SERVER", "OLD", "NEW", "A", "B"), "10.0.0.1:6379"))

@@ -53,7 +53,7 @@ def select(names: Sequence[str]) -> tuple[list[Subcommand], list[str]]:
         groups = [name.split()[0] for name in known]
         name = " ".join(names[:2]) if names[0] in groups else names[0]
         hint = suggestion(name, [*known, *groups, *flags_of(SUBCOMMANDS[0].options)])
-        hint = hint or f"; choose from {', '.join(known)}"
+        hint = hint or f"; choose from {', '.join(name for name in known if not known[name].is_alias)}"
         raise UsageError(f"no subcommand {name} logs in to servers{hint}")
     return group, []
 

@@ -228,6 +228,7 @@ def declare(
     writes: Writes = Writes.SERVERS,
     needs: str = CHANGES,
     if_interrupted: str = REPEAT,
+    is_alias: bool = False,
 ) -> Subcommand:
     """Declare a subcommand. `usage` is its name and positional arguments; `example` is what follows the name."""
     name, _, positionals = usage.partition(" ")
@@ -250,6 +251,7 @@ def declare(
         usage_status=1,
         has_redis_cli_errors=True,
         if_interrupted=if_interrupted,
+        is_alias=is_alias,
     )
 
 
@@ -371,6 +373,7 @@ SUBCOMMANDS: Final = (
         [],
         "10.0.0.1:7000 5000",
         needs=f"{DISCOVERY} config|set config|rewrite",
+        is_alias=True,
     ),
     declare(
         "import HOST:PORT --from HOST:PORT",
@@ -379,6 +382,7 @@ SUBCOMMANDS: Final = (
         [*option.IMPORT, option.REPLACE, option.TIMEOUT],
         "10.0.0.1:7000 --from 10.0.0.9:6379 --copy",
         needs=f"{CHANGES} {SCAN_COMMANDS} {READ_SNAPSHOT} {WRITE_COMMANDS} watch multi exec {FIND_SENTINELS}",
+        is_alias=True,
     ),
     declare(
         "backup HOST:PORT DIRECTORY",
@@ -388,6 +392,7 @@ SUBCOMMANDS: Final = (
         "10.0.0.1:7000 /var/backups/cluster",
         Writes.FILES,
         f"{CHECKS} {READ_SNAPSHOT}",
+        is_alias=True,
     ),
     declare(
         "up",

@@ -75,7 +75,7 @@ def dispatch(argv: list[str] | None) -> int:
         print(version_text("--verbose" in words))
         return 0
     if first in ("--help", "-h", "help"):
-        return show_help([word for word in words[1:] if word not in ("--help", "-h", "help")])
+        return show_help([word for word in words[1:] if word not in ("--help", "-h", "help")], searches=True)
     if first == "__complete" and words[1:]:
         from gossamer.cli.completion.protocol import answer
 
@@ -105,29 +105,28 @@ def asks_server_for_help(name: str, words: list[str]) -> bool:
     return name in SERVERS and name != "pod" and (words[:1] == ["-h"] or "--help" in words)
 
 
-def show_help(names: list[str]) -> int:
-    """`gossamer help [TOPIC | SUBCOMMAND]`."""
-    from gossamer.cli.help.contents import program_page, tool_page, topic_page
-    from gossamer.cli.help.topics import ALIASES, TOPICS
+def show_help(names: list[str], searches: bool = False) -> int:
+    """`gossamer help [WORD...]`, which `searches`, and `gossamer SUBCOMMAND --help`."""
+    from gossamer.cli.help.contents import named_page
+    from gossamer.cli.help.topics import TOPICS
 
-    if not names:
-        page = program_page()
-    elif (topic := ALIASES.get(names[0].lower(), names[0])) in TOPICS:
-        page = topic_page(topic)
-    elif names[0] in COMMANDS:
-        named = [each for each in subcommands_of(names[0]) if each.name == " ".join(names[:2])]
-        page = named[0].page() if named and names[1:] else tool_page(names[0])
-    else:
+    page = named_page(names)
+    if searches and names and (page is None or page.name.split()[1:] != names):
+        from gossamer.cli.help.search import search_page
+
+        page = search_page(names, page)
+    if page is None:
         return refuse_unknown(names, [*COMMANDS, *TOPICS])
     print(page.text())
     return 0
 
 
 def refuse_unknown(words: list[str], known: list[str]) -> int:
+    from gossamer.cli.help.search import other_commands
     from gossamer.cli.runner import print_refusal
     from gossamer.cli.suggestions import unknown_subcommand
 
-    problem = unknown_subcommand(words[0], known, "gossamer")
+    problem = unknown_subcommand(words[0], known, "gossamer", other_commands)
     print(f"gossamer: {problem}", file=sys.stderr)
     print_refusal(problem, words)
     return 2

@@ -60,7 +60,8 @@ class Arguments:
 class Option:
     """An option or a positional argument. `settings` are those of argparse's `add_argument`.
 
-    An empty `help` hides the option. The action "negatable" adds a form with `--no-`.
+    An empty `help` hides the option. Long flags after the first are aliases, which work but are not shown.
+    The action "negatable" adds a form with `--no-`.
 
     `only_with` and `not_with` are flags, separated by spaces: the option needs at least one flag of the first, and
     conflicts with each of the second. `needs` lists the additional server commands that the option needs.
@@ -151,8 +152,10 @@ class Option:
         return self.settings.get("metavar") or "|".join(choices) or self.dest.upper()
 
     def spellings(self) -> tuple[str, ...]:
-        is_negatable = self.settings.get("action") == "negatable"
-        return (*self.flags, f"--no-{self.name[2:]}") if is_negatable else self.flags
+        """The flags that the help and completion show."""
+        aliases = [flag for flag in self.flags if flag.startswith("--")][1:]
+        shown = tuple(flag for flag in self.flags if flag not in aliases)
+        return (*shown, f"--no-{self.name[2:]}") if self.settings.get("action") == "negatable" else shown
 
     def term(self) -> str:
         """How the help lists it, such as `-n, --db DB`."""

@@ -408,6 +408,7 @@ SUBCOMMANDS: Final = (
         name="rdb report",
         summary="the same as `gossamer rdb`",
         examples=["gossamer rdb report dump.rdb"],
+        is_alias=True,
     ),
     Subcommand(
         "rdb diff",

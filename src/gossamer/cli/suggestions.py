@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from difflib import get_close_matches
 from typing import Final
 
@@ -21,12 +21,18 @@ SYNONYMS: Final = {
     "ls": "list",
     "rm": "delete",
 }
+# Each of these stands for the first of them that is known: `serve`, `standby run`, `cluster up`.
+STARTING: Final = ("serve", "run", "up", "start", "server", "launch")
+STOPPING: Final = ("down", "stop")
 ADDRESS_FLAGS: Final = ("-p", "-s", "-u", "--host", "--port", "--socket", "--url")
 
 
 def similar(word: str, known: Iterable[str]) -> str:
     """The known word that was probably meant; empty if none is close. Leading dashes and case do not count."""
     by_stem = {each.lstrip("-").lower(): each for each in known}
+    for words in (STARTING, STOPPING):
+        if word in words and (same := [each for each in words if by_stem.get(each) == each]):
+            return same[0]
     stem = SYNONYMS.get(word, word).lstrip("-").lower()
     longer = [each for each in by_stem if len(stem) > 2 and each.startswith(stem)]
     reordered = [each for each in by_stem if sorted(each) == sorted(stem)]
@@ -56,13 +62,19 @@ def shown_flag(word: str, known: Iterable[str]) -> str:
     return flag if flag.startswith("--") or f"-{flag}" in known else flag[:2]
 
 
-def unknown_subcommand(word: str, known: Collection[str], program: str) -> str:
+def unknown_subcommand(
+    word: str, known: Collection[str], program: str, others: Callable[[str], list[str]] = lambda word: []
+) -> str:
+    """`others` gives what else a word may mean, if it resembles no known one."""
     is_option = word.startswith("-")
     word = shown_flag(word, known) if is_option else word
     is_misplaced = not similar(word, known) if is_option else not re.fullmatch(r"[\w-]*", word)
     if is_misplaced:  # an option or a target, which may have a password
         return f"a subcommand must come first; `{program} --help` lists them"
-    hint = suggestion(word, known) or f"; `{program} --help` lists them"
+    hint = suggestion(word, known)
+    if not hint and (meant := " or ".join(f"'{each}'" for each in others(word))):
+        hint = f"; did you mean {meant}?"
+    hint = hint or f"; `{program} --help` lists them"
     return f"no such {'option' if is_option else 'subcommand'}: {word}{hint}"
 
 

@@ -59,6 +59,11 @@ def subcommands_of(tool: str) -> list[Subcommand]:
     return [each for each in module_of(tool).SUBCOMMANDS if each.name.split()[0] == tool]
 
 
+def listed_subcommands(tool: str) -> list[Subcommand]:
+    """The subcommands that the help offers below a tool, without what the tool itself does."""
+    return [each for each in subcommands_of(tool) if each.name != tool and not each.is_alias]
+
+
 def all_subcommands() -> dict[str, Subcommand]:
     """The declarations of the tools, by name. This imports all tools."""
     return {each.name: each for tool in TOOLS for each in subcommands_of(tool)}

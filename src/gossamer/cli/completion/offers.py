@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from gossamer.cli.help.topics import TOPICS
 from gossamer.cli.options import Means, Option
-from gossamer.cli.tools import COMMANDS, SERVERS, TOOLS, subcommands_of
+from gossamer.cli.tools import COMMANDS, SERVERS, TOOLS, listed_subcommands, subcommands_of
 
 if TYPE_CHECKING:
     from gossamer.cli.subcommand import Subcommand
@@ -66,7 +66,7 @@ def for_program(before: list[str], typed: str) -> Offer:
 
 
 def second_words(tool: str) -> dict[str, str]:
-    return {each.name.split()[1]: each.summary for each in subcommands_of(tool) if each.name != tool}
+    return {each.name.split()[1]: each.summary for each in listed_subcommands(tool)}
 
 
 def for_tool(tool: str, before: list[str], typed: str) -> Offer:

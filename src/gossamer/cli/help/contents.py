@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cli.help.page import Page, Section
-from gossamer.cli.help.topics import REFERENCE, TASKS, TOPICS, paragraphs_of, pointers
-from gossamer.cli.tools import COMMANDS, subcommands_of
+from gossamer.cli.help.topics import ALIASES, REFERENCE, TASKS, TOPICS, paragraphs_of, pointers
+from gossamer.cli.tools import COMMANDS, listed_subcommands, subcommands_of
 
 GROUPS: Final = {
     "run servers": "serve sentinel test-server pod",
@@ -20,11 +20,26 @@ DETAILS: Final = {  # of tools that are only a set of subcommands
     "cluster": "The options of redis-cli --cluster work with and without their prefix: --cluster-replicas 1, "
     "--replicas 1. To resume an interrupted command, run it again.",
 }
+ALIAS_NOTES: Final = {
+    "cluster": "For redis-cli scripts: backup, import, set-timeout. Prefer gossamer backup, restore, config set.",
+}
 EXAMPLES: Final = (
     "gossamer serve",
     "gossamer cli SET greeting hello",
     "gossamer doctor 10.0.0.1:6379",
 )
+
+
+def named_page(names: list[str]) -> Page | None:
+    """The page of the topic, tool or subcommand with which the words begin."""
+    if not names:
+        return program_page()
+    if (topic := ALIASES.get(names[0].lower(), names[0])) in TOPICS:
+        return topic_page(topic)
+    if names[0] not in COMMANDS:
+        return None
+    named = [each for each in subcommands_of(names[0]) if each.name == " ".join(names[:2])]
+    return named[0].page() if named and names[1:] else tool_page(names[0])
 
 
 def program_page() -> Page:
@@ -34,6 +49,7 @@ def program_page() -> Page:
     ]
     options = [
         ("--help", "after any subcommand: its options and examples"),
+        ("help WORD", "explain a directive or a server command, or search the help"),
         ("--version", "the version and the build mode; with --verbose, also the compiled modules"),
     ]
     return Page(
@@ -52,15 +68,16 @@ def program_page() -> Page:
 
 def tool_page(tool: str) -> Page:
     """The help of `gossamer TOOL`, which lists its subcommands if it has any."""
-    by_name = {each.name: each for each in subcommands_of(tool)}
-    default = by_name.pop(tool, None)
-    rows = [(f"gossamer {name}", each.summary) for name, each in by_name.items()]
+    default = next((each for each in subcommands_of(tool) if each.name == tool), None)
+    subcommands = listed_subcommands(tool)
+    rows = [(f"gossamer {each.name}", each.summary) for each in subcommands]
     listed = Section("subcommands (each has --help)", rows=rows)
     if default is not None:
         return default.page(listed)
-    examples = Section("examples", lines=[each.examples[0] for each in by_name.values()][:5])
-    connects = any(each.needs for each in by_name.values())
-    sections = [Section(text=DETAILS.get(tool, "")), listed, examples, pointers(tool, connects)]
+    examples = Section("examples", lines=[each.examples[0] for each in subcommands][:5])
+    connects = any(each.needs for each in subcommands)
+    details, aliases = Section(text=DETAILS.get(tool, "")), Section(text=ALIAS_NOTES.get(tool, ""))
+    sections = [details, listed, aliases, examples, pointers(tool, connects)]
     return Page(f"gossamer {tool}", COMMANDS[tool][1], f"gossamer {tool} SUBCOMMAND [options] ...", sections)
 
 
@@ -81,5 +98,5 @@ def topic_page(topic: str) -> Page:
 def all_pages() -> list[Page]:
     pages = [program_page()]
     for tool in COMMANDS:
-        pages += [tool_page(tool), *(each.page() for each in subcommands_of(tool) if each.name != tool)]
+        pages += [tool_page(tool), *(each.page() for each in listed_subcommands(tool))]
     return [*pages, *map(topic_page, TOPICS)]

@@ -8,15 +8,19 @@ from gossamer.config.kinds import HIDDEN, IMMUTABLE, Choice, Directive, Director
 
 
 def descriptions(only_changeable: bool = False) -> dict[str, str]:
-    """Each name and alias with its description. If releases differ, it describes the default release."""
+    """Each name with its description, without the aliases. If releases differ, it describes the default release."""
     left_out = HIDDEN | IMMUTABLE if only_changeable else HIDDEN
     found = {}
     for directive in sorted(DIRECTIVES, key=lambda each: REDIS_72.has(each.only)):
         if not directive.flags & left_out:
             found[directive.name] = description_of(directive)
-            if directive.alias:
-                found[directive.alias] = f"the same as {directive.name}"
     return found
+
+
+def main_name(word: str) -> str:
+    """The name under which the help lists a directive or its alias; empty for any other word."""
+    named = (each for each in DIRECTIVES if word and word in (each.name, each.alias))
+    return next((each.name for each in named if not each.flags & HIDDEN), "")
 
 
 def description_of(directive: Directive) -> str:
