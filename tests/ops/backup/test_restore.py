@@ -391,11 +391,11 @@ def test_compare_distinguishes_stream_metadata_from_content(source, target):
 def test_the_base_of_an_aof_is_not_mistaken_for_the_whole_aof(target, tmp_path):
     base, write = (MODULES / "stack74-plain.rdb").read_bytes(), b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"
     (tmp_path / "dir").mkdir()
-    files = {"dir/a.1.base.rdb": base, "dir/a.1.incr.aof": write, "a.aof": base + write, "two": base * 2}
+    files = {"dir/a.1.base.rdb": base, "dir/a.1.incr.aof": write, "a.bak": base + write, "two": base * 2}
     for name, content in {**files, "padded": base + bytes(9)}.items():
         (tmp_path / name).write_bytes(content)
     do(target, "SET mine 1")
-    for name, reason in (("dir", "append-only"), ("a.aof", "append-only"), ("two", "another snapshot")):
+    for name, reason in (("dir", "append-only"), ("a.bak", "append-only"), ("two", "another snapshot")):
         assert reason in fails("restore", tmp_path / name, target, "--replace")
         assert reason in fails("rdb", "convert", "--to", "valkey-8", tmp_path / name, tmp_path / "made.rdb")
         assert reason in succeeds("rdb", "-c", "json", tmp_path / name)

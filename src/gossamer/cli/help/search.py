@@ -84,7 +84,7 @@ def command_sections(wanted: str) -> list[Section]:
     rows = [
         (f"{name.upper()} {syntax(name)}".strip(), records()[name].get("summary") or "") for name in names
     ]
-    return [Section("server commands (gossamer cli COMMAND)", rows=rows)] if rows else []
+    return [Section("server commands (the subcommand cli sends them)", rows=rows)] if rows else []
 
 
 def pages_with(pattern: re.Pattern[str]) -> Section:

@@ -27,7 +27,10 @@ LOST_UNREAD_DATA: Final = Loss("files whose data continues beyond the snapshot")
 UNREAD_AOF: Final = (
     "it is only the base of an append-only file; name its local directory, with the manifest, or its server"
 )
-UNREAD_COMMANDS: Final = "it is an append-only file, with writes after its snapshot; name an uncompressed local copy that ends in .aof"
+UNREAD_COMMANDS: Final = (
+    "it is an append-only file, with writes after its snapshot; "
+    "name an uncompressed local copy that ends in .aof"
+)
 UNREAD_INCREMENTS: Final = (
     "it lacks the later writes of its append-only file, which you get by naming its directory"
 )
