@@ -36,7 +36,7 @@ Requests = Callable[[], Iterator[bytes]]
 COMPRESSED = ["--value-compression", "yes"]
 LEAN_HASHES = ["--hash-max-listpack-value", "65536"]
 LEAN_LISTS = ["--list-compress-depth", "1", "--list-max-listpack-size", "-5"]
-HEADER = ["measure", "Gossamer", "the better peer", "ratio", "goal"]
+HEADER = ["measure", "Gossamer", "the better peer", "ratio", "bound"]
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "benchmarks.md"
 PARTS = ["memory", "speed", "cases", "misses"]
 WAIT_S = 600.0
@@ -56,8 +56,8 @@ class Rows:
         return ours / theirs
 
     def add_ratio(self, name: str, ratio: float, most: float, least: float, ours="", theirs="") -> None:
-        goal = f"at most {most}" if most else f"at least {least}" if least else ""
-        self.cells.append([name, ours, theirs, f"{ratio:.2f}", goal])
+        bound = f"at most {most}" if most else f"at least {least}" if least else ""
+        self.cells.append([name, ours, theirs, f"{ratio:.2f}", bound])
         print("  " + " | ".join(self.cells[-1]), flush=True)
         if ratio < least or 0 < most < ratio:
             self.missed.append(name)

@@ -49,7 +49,7 @@ def misses_more_of_a_kind(row: Cells) -> bool:
 
 
 def is_notable_with_compression(row: Cells) -> bool:
-    """Leaves out most times that meet their goal, and the cases that lose little."""
+    """Leaves out most times of up to twice the peer's, and the cases that lose little."""
     name, ratio = row["measure"], float(row["ratio"])
     if name.endswith(", s"):
         return ratio > 2 or name.startswith("records")
@@ -75,7 +75,7 @@ def loses_a_burst_or_is_typical(row: Cells) -> bool:
 
 
 LOADS = Excerpt(is_slower, ("1,000 requests/s", "p99 ms"))
-BURSTS = Excerpt(loses_a_burst_or_is_typical, ("bound",))
+BURSTS = Excerpt(loses_a_burst_or_is_typical)
 # By the table's name, without a pipeline depth. Any other table is shown whole.
 EXCERPTS = {
     "production": LOADS,
@@ -89,10 +89,8 @@ EXCERPTS = {
     "evictions": Excerpt(is_slower),
     "pauses-saves": Excerpt(hidden=("p99, ms", "p99 without a save")),
     "restarts": Excerpt(restarts_slower, ("load ratio", "replay ratio", "save ratio", "full sync ratio")),
-    "quorum": Excerpt(hidden=("bound",)),
-    "group": Excerpt(hidden=("bound",)),
     "recovery": Excerpt(
-        lambda row: float(row["ratio"]) > 1 or row["job"] == "`restore`", ("keys/s", "bound", "CPU s")
+        lambda row: float(row["ratio"]) > 1 or row["job"] == "`restore`", ("keys/s", "CPU s")
     ),
     "bursts": BURSTS,
     "sustained": BURSTS,

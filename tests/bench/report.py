@@ -51,10 +51,18 @@ def publish(page: Path, section: str, measured_with: str, *blocks: Table | str) 
         if isinstance(block, str):
             lines += ["", block]
         else:
+            block = without_bounds(block)
             file = f"{page.stem}/{block.name}.csv"
             write_csv(page.parent / file, block, measured_with)
             lines += ["", *excerpt_lines(block, file)]
     replace_section(page, section, lines)
+
+
+def without_bounds(whole: Table) -> Table:
+    """The column "bound" has a benchmark's pass marks. They are no results, so only the terminal shows them."""
+    columns = [index for index, name in enumerate(whole.header) if name != "bound"]
+    header, *rows = ([row[index] for index in columns] for row in [whole.header, *whole.rows])
+    return Table(whole.name, header, rows)
 
 
 def write_csv(path: Path, whole: Table, measured_with: str) -> None:

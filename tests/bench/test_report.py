@@ -106,6 +106,13 @@ def test_a_published_ratio_lies_within_its_spread_although_the_machine_slows_dow
     assert production.Row("noisy", 16, runs).cells()[1:4] == ["2.00", "2.00-2.00", "4.00 / 2.00 / 9.00"]
 
 
+def test_a_pass_mark_is_not_published(tmp_path):
+    page = tmp_path / "benchmarks.md"
+    publish(page, "part", "A.", Table("part", ["job", "bound", "ratio"], [["save", "at most 2", "1.5"]]))
+    lines = (tmp_path / "benchmarks/part.csv").read_text().splitlines()
+    assert lines == ["job,ratio,measured with", "save,1.5,A."] and "at most" not in page.read_text()
+
+
 def test_no_ratio_in_the_manual_lies_outside_its_spread():
     files = (Path(__file__).parents[2] / "docs" / "benchmarks").glob("*.csv")
     with_spread = re.compile(r"(\d+\.\d+)(?:,|x? \()(\d+\.\d+)-(\d+\.\d+)")
