@@ -125,14 +125,11 @@ RELEASE = re.compile(
 )
 HISTORY = {"CHANGELOG.md", "docs/upgrade-notes.md", "docs/stability.md"}
 MEASURED_WITH = re.compile(r"^\d{4}-\d\d-\d\d; Gossamer [\d.]+(?:;| \()", re.MULTILINE)
-MESSAGES_STILL_READ = re.compile(r"^#+ Messages of earlier releases\n.*?(?=^#|\Z)", re.MULTILINE | re.DOTALL)
 
 
 def earlier_releases(page, text):
     if page == "docs/benchmarks.md":
         text = MEASURED_WITH.sub("", text)
-    if page.startswith("docs/design/"):
-        text = MESSAGES_STILL_READ.sub("", text)
     return [name for name in RELEASE.findall(text) if name != __version__]
 
 
@@ -145,9 +142,6 @@ def test_only_the_upgrade_notes_describe_earlier_releases():
 def test_an_earlier_release_is_told_from_other_numbers():
     others = f"0.5 ms, 10.0.0.0/8, 0.0.0.0, redisvl 0.30, Redis 8.8.0, gossamer:{__version__}. "
     assert earlier_releases("a.md", others + "In 0.4.0. Release\n0.3 did.") == ["0.4.0", "Release\n0.3"]
-    sections = "## Messages of earlier releases\n0.4.0\n## Other\n0.3.0"
-    assert earlier_releases("docs/design/a.md", sections) == ["0.3.0"]
-    assert earlier_releases("docs/reference/a.md", sections) == ["0.4.0", "0.3.0"]
 
 
 def links_in(page: str) -> set[str]:
