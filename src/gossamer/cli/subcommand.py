@@ -71,9 +71,8 @@ class Subcommand:
     has_redis_cli_errors: bool = False  # its errors have the wording and the stream of redis-cli --cluster
     # What is true after a Ctrl-C that follows the first change. Empty if Ctrl-C is its usual end.
     if_interrupted: str = REPEAT
-    is_alias: bool = (
-        False  # another subcommand does its job, so it is not listed, completed or given a man page
-    )
+    # Another subcommand does its job, so it is not listed, completed or given a man page.
+    is_alias: bool = False
 
     def own_options(self) -> list[Option]:
         """The declared options, and the derived ones that are not declared with other flags or conflicts."""
