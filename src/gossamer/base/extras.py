@@ -17,6 +17,8 @@ EXTRAS: Final = {
     "search": f"msgspec>=0.19,<1 google-re2>=1.1 numpy>=2,<3 shapely>=2.1,<3 {STEMMER}",
     "compression": "zstandard>=0.24,<1",
     "phonetic": "DoubleMetaphone>=1.2,<2",
+    "testing": "redis>=4.6",
+    "embedded": "redis>=4.6,!=7.2.0",
     "ops": "prompt_toolkit>=3.0.19,<4 zstandard>=0.24,<1 msgpack>=1.0.5,<2 obstore>=0.11,<1 textual>=3.1,<9 "
     "cryptography>=42 dnspython>=2.6,<3",
 }

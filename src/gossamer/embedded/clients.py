@@ -14,10 +14,13 @@ import weakref
 from contextlib import suppress
 from typing import Any, Self
 
-import redis.connection
-from redis.asyncio.client import Redis as AsyncRedis
-from redis.client import Redis
-from redis.exceptions import ResponseError
+from gossamer.ops.common.libraries import importing_redis_py
+
+with importing_redis_py(extra="embedded"):
+    import redis.connection
+    from redis.asyncio.client import Redis as AsyncRedis
+    from redis.client import Redis
+    from redis.exceptions import ResponseError
 
 from gossamer.client_internals import has_shortcuts
 from gossamer.embedded.arguments import check_options

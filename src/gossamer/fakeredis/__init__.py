@@ -9,10 +9,15 @@ search. JSON, search and vector sets need the pip extra `search`.
 from __future__ import annotations
 
 import copy
+from typing import TYPE_CHECKING, NoReturn
 
-import redis.client
-import redis.connection
-import redis.retry
+from gossamer.base.extras import install_command
+from gossamer.ops.common.libraries import importing_redis_py
+
+with importing_redis_py(extra="testing"):
+    import redis.client
+    import redis.connection
+    import redis.retry
 
 from gossamer.fakeredis import aioredis as aioredis
 from gossamer.fakeredis.aioredis import FakeAsyncRedis, FakeAsyncRedisConnection
@@ -62,7 +67,13 @@ __all__ = [
 try:
     import valkey as _valkey
 except ImportError:
-    pass
+    if not TYPE_CHECKING:  # so that type checkers report a misspelt name
+
+        def __getattr__(name: str) -> NoReturn:
+            message = f"module {__name__!r} has no attribute {name!r}"
+            if name in ("FakeAsyncValkey", "FakeStrictValkey", "FakeValkey"):
+                message += f", which needs valkey-py: {install_command('valkey>=6')}"
+            raise AttributeError(message)  # not ImportError: test suites ask with hasattr()
 else:
     del _valkey
     from gossamer.testing.fakes.valkey_clients import FakeAsyncValkey, FakeStrictValkey, FakeValkey

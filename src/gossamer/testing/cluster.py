@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Self
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
+from gossamer.ops.common.libraries import importing_redis_py
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.testing.directives import Value
 from gossamer.testing.mock_routes import Routes
@@ -182,7 +183,8 @@ class Cluster(Topology):
 
     def client(self, **options: Any) -> redis.RedisCluster:
         """A redis.RedisCluster without a socket."""
-        import redis.cluster
+        with importing_redis_py(extra="testing"):
+            import redis.cluster
 
         from gossamer.testing.transport.connections import SyncInProcess, bound_class
 
@@ -199,7 +201,8 @@ class Cluster(Topology):
 
     def async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
         """A redis.asyncio.RedisCluster without a socket."""
-        import redis.asyncio.cluster
+        with importing_redis_py(extra="testing"):
+            import redis.asyncio.cluster
 
         from gossamer.testing.transport.connections import AsyncInProcess, bound_class
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Self
 
 from gossamer.config.group import MEMBERS_MAX, MEMBERS_MIN
+from gossamer.ops.common.libraries import importing_redis_py
 from gossamer.replication.group.heartbeat import LEADING
 from gossamer.replication.quorum.machine import Quorum
 from gossamer.replication.quorum.messages import LEADER
@@ -179,7 +180,8 @@ class Group(Topology):
 
     def manager(self, **options: Any) -> redis.sentinel.Sentinel:
         """A redis.sentinel.Sentinel that takes the members for Sentinels. Its connections need no socket."""
-        import redis.sentinel as library
+        with importing_redis_py(extra="testing"):
+            import redis.sentinel as library
 
         from gossamer.testing.transport.connections import SyncInProcess
 
@@ -190,7 +192,8 @@ class Group(Topology):
 
     def async_manager(self, **options: Any) -> redis.asyncio.sentinel.Sentinel:
         """Like manager(), for asyncio."""
-        import redis.asyncio.sentinel as library
+        with importing_redis_py(extra="testing"):
+            import redis.asyncio.sentinel as library
 
         from gossamer.testing.transport.connections import AsyncInProcess
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from gossamer.config.file import start as read_configuration
 from gossamer.config.keywords import lines_of
+from gossamer.ops.common.libraries import importing_redis_py
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel.config import SentinelConfig
@@ -201,7 +202,8 @@ class SentinelGroup(Topology):
 
     def manager(self, **options: Any) -> redis.sentinel.Sentinel:
         """A redis.sentinel.Sentinel that knows all Sentinels. Its connections need no socket."""
-        import redis.sentinel
+        with importing_redis_py(extra="testing"):
+            import redis.sentinel
 
         from gossamer.testing.transport.connections import SyncInProcess
 
@@ -212,7 +214,8 @@ class SentinelGroup(Topology):
 
     def async_manager(self, **options: Any) -> redis.asyncio.sentinel.Sentinel:
         """Like manager(), for asyncio."""
-        import redis.asyncio.sentinel as library
+        with importing_redis_py(extra="testing"):
+            import redis.asyncio.sentinel as library
 
         from gossamer.testing.transport.connections import AsyncInProcess
 

@@ -11,8 +11,12 @@ from contextlib import AbstractContextManager
 from typing import Any, NoReturn, Self
 
 import pytest
-import redis
-import redis.asyncio
+
+from gossamer.ops.common.libraries import importing_redis_py
+
+with importing_redis_py(extra="testing"):
+    import redis
+    import redis.asyncio
 
 from gossamer.testing.transport.connections import close_async
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from gossamer.base.errors import CommandError
+from gossamer.ops.common.libraries import importing_redis_py
 from gossamer.system.kind import HAS_SIGNALS
 from gossamer.system.processes import import_path, python_launch, set_suspended
 from gossamer.testing.directives import Options, Value
@@ -150,12 +151,14 @@ class InChildProcess(Startable):
             self.execute("CLIENT", "KILL", "TYPE", kind)
 
     def client(self, **options: Any) -> redis.Redis:
-        from redis.client import Redis
+        with importing_redis_py(extra="testing"):
+            from redis.client import Redis
 
         return Redis.from_url(self.url, **options)
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
-        from redis.asyncio.client import Redis
+        with importing_redis_py(extra="testing"):
+            from redis.asyncio.client import Redis
 
         return Redis.from_url(self.url, **options)
 

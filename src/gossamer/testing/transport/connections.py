@@ -16,13 +16,16 @@ from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, NoReturn
 
-import redis.asyncio.connection
-import redis.connection
-from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
-from redis.client import Redis
-from redis.connection import ConnectionPool
-from redis.exceptions import ConnectionError as RedisConnectionError
-from redis.retry import Retry
+from gossamer.ops.common.libraries import importing_redis_py
+
+with importing_redis_py(extra="testing"):
+    import redis.asyncio.connection
+    import redis.connection
+    from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
+    from redis.client import Redis
+    from redis.connection import ConnectionPool
+    from redis.exceptions import ConnectionError as RedisConnectionError
+    from redis.retry import Retry
 
 from gossamer.client_internals import has_hooks, has_shortcuts
 from gossamer.resp.client_values import dialect_of, packed_request
