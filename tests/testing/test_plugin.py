@@ -190,6 +190,48 @@ def test_variables_are_set_before_settings_are_imported(project: pytest.Pytester
     run_alone(project, "-W", "error").assert_outcomes(passed=2)
 
 
+@pytest.mark.slow
+def test_every_fixture_emulates_the_release_of_the_project(project: pytest.Pytester) -> None:
+    project.makeini("[pytest]\ngossamer_compat = redis:7.4\ngossamer_env = REDIS_URL")
+    project.makepyfile("""
+        import os, pytest, redis
+
+        def version(client):
+            with client:
+                return client.info("server")["redis_version"]
+
+        AT_IMPORT = version(redis.Redis.from_url(os.environ["REDIS_URL"]))
+
+        @pytest.mark.gossamer(compat="redis:8.8")
+        def test_a_marker_takes_precedence(redis_client, redis_factory):
+            assert version(redis_client) == "8.8.0"
+            assert version(redis_factory(compat="redis:7.0").client()) == "7.0.15"
+
+        def test_without_a_fixture():
+            assert AT_IMPORT == version(redis.Redis.from_url(os.environ["REDIS_URL"])) == "7.4.0"
+
+        @pytest.mark.gossamer(maxmemory="10mb")
+        def test_with_other_options(redis_client, redis_factory, redis_cluster, redis_sentinels, redis_group):
+            servers = [redis_factory(), redis_cluster.nodes[0], redis_sentinels.primary, redis_group.primary]
+            assert {version(each) for each in (redis_client, *[s.client() for s in servers])} == {"7.4.0"}
+    """)
+    run(project).assert_outcomes(passed=3)
+
+
+@pytest.mark.slow
+def test_the_release_of_the_project_does_not_apply_to_another_server(project: pytest.Pytester) -> None:
+    project.makeini("[pytest]\ngossamer_compat = redis:7.4")
+    project.makepyfile("""
+        import pytest
+
+        @pytest.mark.gossamer(maxmemory="10mb")
+        def test_it(redis_client):
+            assert redis_client.info("server")["redis_version"] == "7.2.4"
+    """)
+    with gossamer.Server() as server:
+        run(project, "--gossamer-url", server.url).assert_outcomes(passed=1)
+
+
 @pytest.mark.processes
 def test_nothing_is_imported_before_a_fixture_is_used(project: pytest.Pytester) -> None:
     project.makepyfile("""

@@ -48,9 +48,10 @@ class LeftOverClients(pytest.PytestWarning):
 class Session:
     """The servers of one run of pytest, in one process."""
 
-    def __init__(self, options: argparse.Namespace) -> None:
+    def __init__(self, options: argparse.Namespace, compat: str) -> None:
         self.url: str | None = getattr(options, "gossamer_url", None)
         self.seed: int | None = getattr(options, "gossamer_seed", None)
+        self.release: dict[str, Any] = {"compat": compat} if compat else {}  # for every server of a fixture
         self.server: Server | ExternalServer | None = None
         self.is_used = False  # a test may have changed the server since its last reset
         self.others: list[Any] = []  # servers that the current test has created
@@ -84,7 +85,7 @@ class Session:
             else:
                 from gossamer.testing.server import Server
 
-                self.server = Server(seed=self.seed).start()
+                self.server = Server(seed=self.seed, **self.release).start()
         return self.server
 
     def clean(self) -> None:
@@ -140,7 +141,7 @@ SESSIONS: weakref.WeakKeyDictionary[pytest.Config, Session] = weakref.WeakKeyDic
 
 def session_of(config: pytest.Config, options: argparse.Namespace | None = None) -> Session:
     if config not in SESSIONS:
-        SESSIONS[config] = Session(options or config.option)
+        SESSIONS[config] = Session(options or config.option, config.getini("gossamer_compat"))
         config.add_cleanup(SESSIONS[config].stop)
     return SESSIONS[config]
 
@@ -160,6 +161,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="N",
         help="use this seed, to repeat the random choices of an earlier run",
     )
+    parser.addini("gossamer_compat", "the release that the fixtures' servers emulate, such as redis:8.8")
     parser.addini(
         "gossamer_env", "environment variables that are to hold the server's URL", type="args", default=[]
     )
@@ -270,7 +272,7 @@ def redis_server(request: pytest.FixtureRequest) -> Iterator[Server | ExternalSe
     server = session.find()
     session.is_used = True
     if options:
-        server.become(**options)
+        server.become(**(options if session.url else session.release | options))
     server.record()
     yield server
     left_over = server.busy_clients()
@@ -304,7 +306,7 @@ def redis_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]
     session = session_of(request.config)
 
     def make(kind: type[Any] = Server, **options: Any) -> Any:
-        made = kind(**{"seed": session.seed, **options})
+        made = kind(**{"seed": session.seed, **session.release, **options})
         session.others.append(made)
         return made.start()
 
