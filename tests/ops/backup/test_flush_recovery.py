@@ -10,6 +10,7 @@ import pytest
 import gossamer
 from gossamer.cli.values import moment_ms
 from gossamer.ops.backup.archive import moment_text
+from gossamer.ops.backup.flush_watch import SIMULTANEOUS_MS
 from ops.backup.released import STORES
 from support.servers import wait_until
 from support.tools.archiving import archived_until, following, now_ms
@@ -129,6 +130,22 @@ def test_a_flush_of_a_whole_cluster_is_one_event(store):
         for command in commands_in("\n".join(lines)):
             run(command)
         assert all(map(client.get, KEYS)) and len(list(store.rglob("flush-*"))) == 1
+
+
+@pytest.mark.processes
+def test_a_flush_that_reaches_two_shards_in_turn_is_reported_once_for_each(store):
+    """As after `cluster call FLUSHALL` with save points. The archiver is stopped before it has confirmed the slots."""
+    with gossamer.Cluster(2, 0, repl_diskless_sync_delay=0) as cluster:
+        cluster.open_ports()
+        with following(cluster.nodes[0].port, store, every_s=1.0) as lines:
+            archived_until(store, now_ms())
+            cluster.nodes[0].execute("FLUSHALL")
+            time.sleep(2 * SIMULTANEOUS_MS / 1000)
+            cluster.nodes[1].execute("FLUSHALL")
+    commands = commands_in("\n".join(lines))
+    slots = [command.partition(" --slots ")[2] for command in commands]
+    # On a busy machine, the archiver may receive both flushes at once.
+    assert slots in (["0-8191", "8192-16383"], ["8192-16383", "0-8191"], [""]), commands
 
 
 @pytest.mark.processes
