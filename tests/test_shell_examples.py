@@ -44,7 +44,7 @@ ENVIRONMENT = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8"}
 USUAL_EXTRAS = "ops"  # as in reference/deployment.md
 OTHER_EXTRAS = {
     "ops search hnsw phonetic": "aggregation json modules search search-aids vector-sets",
-    "ops testing": "README high-availability tutorial",
+    "ops testing": "README high-availability sentinel tutorial",
 }
 GOSSAMER = """#!/bin/sh
 {pause}

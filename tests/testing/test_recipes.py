@@ -7,9 +7,11 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
+import redis
 
 import gossamer
 from support.forked_python import KIT, PYTEST, forked_python
@@ -88,3 +90,15 @@ def test_the_first_example_runs() -> None:
     )
     assert first is not None
     exec(first[1], {})
+
+
+@pytest.mark.parametrize(
+    ("compat", "works"), [("redis:7.2", False), ("valkey:9.1", False), ("redis:7.4", True)]
+)
+def test_redis_py_caches_only_in_the_releases_that_the_manual_names(compat: str, works: bool) -> None:
+    """The reason in docs/reference/compatibility.md for choosing a release."""
+    cache = pytest.importorskip("redis.cache")
+    with gossamer.Server(compat=compat) as server:
+        with redis.Redis.from_url(server.url, protocol=3, cache_config=cache.CacheConfig()) as client:
+            with nullcontext() if works else pytest.raises(redis.ConnectionError, match="7.4"):
+                assert client.get("absent") is None
