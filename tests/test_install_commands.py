@@ -62,6 +62,21 @@ def test_a_name_is_told_from_a_path(text, is_by_name):
     assert bool(installs_by_name(text)) == is_by_name
 
 
+COMPILES = re.compile(
+    r"^(?!GOSSAMER_COMPILE=0 ).*(?:pip (?:install|wheel) .*(?:gossamer|'\.\[)|make (?:up|setup|dist)\b"
+    r"|(?:docker|podman) (?:compose .*)?build\b)",
+    re.MULTILINE,
+)
+
+
+def test_every_page_with_a_compiling_command_says_how_long_it_takes():
+    pages = {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in ROOT.glob("docs/**/*.md")}
+    compiling = [name for name, text in pages.items() if COMPILES.search("".join(text.split("```")[1::2]))]
+    warning = re.compile(r"\[three to seven minutes on two cores\]\([\w./]*#compiled-or-interpreted\)")
+    assert {"docs/guides/testing.md", "docs/reference/deployment.md"} <= set(compiling)
+    assert [name for name in compiling if not warning.search(pages[name])] == []
+
+
 def test_every_message_takes_its_command_from_one_place():
     written = [
         (path.name, node.value)
