@@ -218,6 +218,13 @@ def test_every_fixture_emulates_the_release_of_the_project(project: pytest.Pytes
     run(project).assert_outcomes(passed=3)
 
 
+@pytest.mark.parametrize("options", [(), ("-o", "gossamer_env=REDIS_URL")])
+def test_an_unknown_release_is_a_usage_error(project: pytest.Pytester, options: tuple[str, ...]) -> None:
+    result = run(project, "-o", "gossamer_compat=8.8", *options)
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    result.stderr.fnmatch_lines(["ERROR: gossamer_compat = 8.8: *redis:8.8*"])
+
+
 @pytest.mark.slow
 def test_the_release_of_the_project_does_not_apply_to_another_server(project: pytest.Pytester) -> None:
     project.makeini("[pytest]\ngossamer_compat = redis:7.4")

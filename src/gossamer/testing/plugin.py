@@ -45,13 +45,27 @@ class LeftOverClients(pytest.PytestWarning):
     """A test has ended, but some of its clients are still blocked, subscribed or in a transaction."""
 
 
+def release_option(compat: str) -> dict[str, Any]:
+    """The servers' option for a value of `gossamer_compat`. Raises UsageError if it names no release."""
+    if not compat:
+        return {}
+    from gossamer.base.errors import ConfigError
+    from gossamer.config.config import compat_named
+
+    try:
+        compat_named(compat.encode())
+    except ConfigError as error:
+        raise pytest.UsageError(f"gossamer_compat = {compat}: {error}") from None
+    return {"compat": compat}
+
+
 class Session:
     """The servers of one run of pytest, in one process."""
 
     def __init__(self, options: argparse.Namespace, compat: str) -> None:
         self.url: str | None = getattr(options, "gossamer_url", None)
         self.seed: int | None = getattr(options, "gossamer_seed", None)
-        self.release: dict[str, Any] = {"compat": compat} if compat else {}  # for every server of a fixture
+        self.release = release_option(compat)  # for every server of a fixture
         self.server: Server | ExternalServer | None = None
         self.is_used = False  # a test may have changed the server since its last reset
         self.others: list[Any] = []  # servers that the current test has created
@@ -187,6 +201,7 @@ def pytest_configure(config: pytest.Config) -> None:
     names = config.getini("gossamer_env")
     if names and config not in SESSIONS:  # a conftest.py has loaded the plugin
         session_of(config).set_variables(names)
+    session_of(config)  # refuses a wrong option before any test runs
     if turn_path := getattr(config, "workerinput", {}).get("gossamer_turn"):
         from gossamer.server.process.file_lock import FileLock
 
