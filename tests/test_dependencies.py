@@ -1,6 +1,6 @@
 """The features that use a library give the right data. `support/library_uses.py` says which test covers which library.
 
-`make lower-bounds` runs them on the oldest allowed versions.
+`make campaign NAME=lower-bounds` runs them on the oldest allowed versions.
 """
 
 import asyncio

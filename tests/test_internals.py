@@ -81,6 +81,6 @@ def test_the_installed_releases_use_the_hooks_and_the_shortcuts(library):
     )
     assert client_internals.untested(library) == [], (
         "Users get the plain library, which is correct but slower. Extend TESTED in client_internals.py, "
-        "and keep the change if `make versions` passes."
+        "and keep the change if `make campaign NAME=versions` passes."
     )
     assert client_internals.has_shortcuts(library)

@@ -1,4 +1,5 @@
-"""Installs the oldest allowed version of every dependency, and tests each feature that uses it: `make lower-bounds`.
+"""Installs the oldest allowed version of every dependency, and tests each feature that uses it:
+`make campaign NAME=lower-bounds`.
 
 pip keeps an old version that is already installed, so a bound that is too low breaks only for users. Each bound must
 name a release that has a wheel. The environments are under build/lower-bounds, and run the sources interpreted.

@@ -1,4 +1,4 @@
-"""Runs the tests of the test kit and of embedding with the versions that users have: `make versions`.
+"""Runs the tests of the test kit and of embedding with the versions that users have: `make campaign NAME=versions`.
 
 Each environment is a virtual environment under build/versions, and runs the sources interpreted. A Python that is
 not on PATH comes from conda-forge, by micromamba. Arguments name the environments to run; the default is all.

@@ -1,4 +1,4 @@
-"""`make bench`: Gossamer beside Redis and Valkey. Exits with 1 where a bound on speed or memory is missed."""
+"""Gossamer beside Redis and Valkey. Exits with 1 where a bound on speed or memory is missed."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def arguments() -> argparse.Namespace:
     def words(text: str) -> list[str]:
         return [word.strip().lower() for word in text.split(",")]
 
-    parser = argparse.ArgumentParser(prog="make bench ARGS=...", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make campaign NAME=bench ARGS=...", description=__doc__)
     parser.add_argument(
         "--only", type=words, default=list(USUAL_PARTS), help=f"parts to run: {','.join(PARTS)}"
     )

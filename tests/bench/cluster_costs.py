@@ -1,4 +1,4 @@
-"""The overhead of Cluster mode, each figure beside its target: `make cluster-costs`.
+"""The overhead of Cluster mode, each figure beside its target: `make campaign NAME=cluster-costs`.
 
     PYTHONPATH=tests python -m bench.cluster_costs                  all, some minutes of a quiet machine
     PYTHONPATH=tests python -m bench.cluster_costs --only slot      one of them

@@ -1,4 +1,4 @@
-"""What a call on `gossamer.open()` costs, beside diskcache in the same run: `make bench-embedded`.
+"""What a call on `gossamer.open()` costs, beside diskcache in the same run: `make campaign NAME=bench-embedded`.
 
 The figure is the CPU time of client and server together. Batches alternate, and the median of their ratios counts.
 It needs Linux, where a process can read another's CPU clock. The exit status is 1 if a figure is above its bound.

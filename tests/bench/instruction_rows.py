@@ -1,4 +1,5 @@
-"""The rows that instructions.py counts: the loads of `make bench` with fewer keys, and one row of each command."""
+"""The rows that instructions.py counts: the loads of `make campaign NAME=bench` with fewer keys, and one row
+of each command."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@
     make campaign NAME=bench-instructions ARGS="HEAD~1 --rows hset,sessions"
 
 Unlike a time, a count does not depend on the machine's load, so a change of 1% is visible. It says nothing of cache
-misses, of the kernel's work, or of work that a timer starts; `make bench` measures those.
+misses, of the kernel's work, or of work that a timer starts; `make campaign NAME=bench` measures those.
 """
 
 from __future__ import annotations

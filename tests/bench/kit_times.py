@@ -1,4 +1,4 @@
-"""What the test kit costs, beside fakeredis and redis-server in the same run: `make kit`.
+"""What the test kit costs, beside fakeredis and redis-server in the same run: `make campaign NAME=kit`.
 
 Times of calls are compared batch by batch, in turn, so that a busy machine stretches both sides; the median of the
 ratios counts. Without a socket it is processor time, with one the time that the caller waits.

@@ -1,4 +1,4 @@
-"""The production-shaped loads of `make bench`. Keys have 24 bytes."""
+"""The production-shaped loads of `make campaign NAME=bench`. Keys have 24 bytes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster moves to another implementation and back while a client writes: `make moves`.
+"""A cluster moves to another implementation and back while a client writes: `make campaign NAME=moves`.
 
 Owns: the clusters, their data, the writers of redis-py at a steady rate, and what they noticed. Must not
 know: how a cluster moves.

@@ -1,4 +1,5 @@
-"""The part `recovery` of `make bench`: how long the tools take, beside `redis-cli --pipe` loading the same data.
+"""The part `recovery` of `make campaign NAME=bench`: how long the tools take, beside `redis-cli --pipe`
+loading the same data.
 
 Owns the data set, the jobs and their bounds. A job's time includes the start of the tool. After each job the data
 is checked without the tools: the numbers of keys and of expiry times, and the server's digest of sampled keys.

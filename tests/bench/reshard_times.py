@@ -1,4 +1,5 @@
-"""How long a reshard takes, beside valkey-cli --cluster, and its effect on client latency: `make reshards`.
+"""How long a reshard takes, beside valkey-cli --cluster, and its effect on client latency:
+`make campaign NAME=reshards`.
 
 Owns: the cluster of two nodes, a thousand slots full of small keys, and the client that sends requests
 throughout. Must not know: how slots move.

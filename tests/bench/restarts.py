@@ -1,4 +1,5 @@
-"""The part `restarts` of `make bench`: the time to load a snapshot, replay an AOF, save, and synchronise a replica.
+"""The part `restarts` of `make campaign NAME=bench`: the time to load a snapshot, replay an AOF, save, and
+synchronise a replica.
 
 Each server reads the files that it wrote itself, and its replica is the same program. Load, replay and save are CPU
 time, so the disk does not count. The CPU time of a start without data is measured in every turn, because the machine's

@@ -1,7 +1,7 @@
 """Random data sets are converted between real servers: each key arrives equal, or is listed as a loss.
 
-As a program (`make conversions`) it converts any number of data sets from each implementation to all others;
-the suite runs a few. Random small limits for each data set make every encoding occur.
+As a program (`make campaign NAME=conversions`) it converts any number of data sets from each implementation to
+all others; the suite runs a few. Random small limits for each data set make every encoding occur.
 """
 
 from __future__ import annotations

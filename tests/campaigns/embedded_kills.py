@@ -1,4 +1,5 @@
-"""Processes write through `gossamer.open()` while they and their server are killed at random: `make embedded`.
+"""Processes write through `gossamer.open()` while they and their server are killed at random:
+`make campaign NAME=kill ARGS=embedded`.
 
 Each writer appends 0, 1, 2 ... to its own list, and notes in a file each number that was acknowledged. In the end
 every such number must be in the list, and none twice. The AOF is rewritten all the time.

@@ -1,9 +1,9 @@
 """`gossamer cli` beside redis-cli and valkey-cli: the same command lines, piped and in a terminal, on equal
 servers.
 
-As a program (`make shells`) it gives each request of `tests/data/shell/requests.txt` a process of its own, in
-every form; the suite gives all of them to one process. The servers are real ones of the same implementation,
-so that only the shells can differ.
+As a program (`make campaign NAME=shells`) it gives each request of `tests/data/shell/requests.txt` a process
+of its own, in every form; the suite gives all of them to one process. The servers are real ones of the same
+implementation, so that only the shells can differ.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The guarantees for clients while slots move and primaries change; `make cluster-figures` is the same in
+"""The guarantees for clients while slots move and primaries change; `make campaign NAME=cluster-figures` is the same in
 full size.
 """
 

@@ -46,7 +46,7 @@ def test_a_data_set_converts_to_the_other_implementation(
 
 
 def test_random_data_sets_convert_between_all_implementations_or_losses_are_reported() -> None:
-    """`make conversions` takes a thousand."""
+    """`make campaign NAME=conversions` takes a thousand."""
     with Campaign() as campaign:
         if len(campaign.servers) < 2:
             pytest.skip("fewer than two Redis or Valkey releases are installed")

@@ -45,7 +45,7 @@ def test_a_page_without_markers_is_refused() -> None:
 def test_the_page_reports_no_difference_from_any_release() -> None:
     generated = PAGE.read_text(encoding="utf-8").partition(BEGIN)[2].partition(END)[0]
     rows = [line.split(" | ") for line in generated.splitlines() if "-server " in line]
-    assert [row[1].strip("`") for row in rows] == list(PROGRAMS), "run make conformance"
+    assert [row[1].strip("`") for row in rows] == list(PROGRAMS), "regenerate it with --write"
     assert all(int(row[3]) > 0 and row[5] == "0" for row in rows)
 
 

@@ -1,4 +1,5 @@
-"""The drop-in images' entry point, with stand-ins for the servers. `make drop-in` tries it in the images."""
+"""The drop-in images' entry point, with stand-ins for the servers. `make campaign NAME=drop-in` tries it in
+the images."""
 
 import os
 import shutil

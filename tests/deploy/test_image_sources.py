@@ -1,4 +1,4 @@
-"""The images can be built from any clone. `make drop-in` builds them."""
+"""The images can be built from any clone. `make campaign NAME=drop-in` builds them."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""A short run of `make embedded`."""
+"""A short run of `make campaign NAME=kill ARGS=embedded`."""
 
 import pytest
 

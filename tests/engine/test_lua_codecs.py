@@ -1,6 +1,6 @@
 """The C fast paths of cjson, cmsgpack and struct give the results and errors of the Lua sources that define them.
 
-`make fuzz-c` runs the comparison at length, under AddressSanitizer.
+`make campaign NAME=fuzz-c` runs the comparison at length, under AddressSanitizer.
 """
 
 import json

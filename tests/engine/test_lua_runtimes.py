@@ -1,4 +1,5 @@
-"""Scripts mean the same on LuaJIT and on Lua 5.1. `make versions` runs all script tests on Lua 5.1 as well."""
+"""Scripts mean the same on LuaJIT and on Lua 5.1. `make campaign NAME=versions` runs all script tests on Lua
+5.1 as well."""
 
 import itertools
 import sys

@@ -1,4 +1,4 @@
-"""A small run of the tools campaign (`make toolbox`): each job once, and every restriction and event."""
+"""A small run of the tools campaign (`make campaign NAME=toolbox`): each job once, and every restriction and event."""
 
 import pytest
 

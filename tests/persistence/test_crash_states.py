@@ -1,4 +1,4 @@
-"""Crash states by the hundred; `make crash` tries them by the hundred thousand."""
+"""Crash states by the hundred; `make campaign NAME=crash` tries them by the hundred thousand."""
 
 import pytest
 

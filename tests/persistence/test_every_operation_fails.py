@@ -1,4 +1,4 @@
-"""Each file operation of a scenario fails in turn; `make crash` tries all of them in every way."""
+"""Each file operation of a scenario fails in turn; `make campaign NAME=crash` tries all of them in every way."""
 
 import pytest
 

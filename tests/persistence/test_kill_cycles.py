@@ -1,4 +1,4 @@
-"""A few of the kills that `make kill` does by the hundred."""
+"""A few of the kills that `make campaign NAME=kill` does by the hundred."""
 
 import pytest
 

@@ -50,7 +50,7 @@ def serve_well(primary: ScriptedPrimary, replica: ServerProcess) -> None:
 
 
 def test_none_of_a_hundred_bad_replies_crashes_a_replica() -> None:
-    """A small part of what `make hostile` tries."""
+    """A small part of what `make campaign NAME=hostile` tries."""
     with Campaign(4, list(CAMPAIGN_MODES)) as campaign:
         campaign.run(0, 100)
         assert campaign.counts["synchronisations"] > 80

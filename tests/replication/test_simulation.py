@@ -1,4 +1,4 @@
-"""Replication in the simulator: a small part of what `make replication` runs; mutants are detected."""
+"""Replication in the simulator: a small part of what `make campaign NAME=replication` runs; mutants are detected."""
 
 import os
 import subprocess

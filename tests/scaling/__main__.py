@@ -1,5 +1,4 @@
-"""`make scaling`: each command and each many-client scenario at N and at 4N, beside redis-server; prints what
-grows faster than there.
+"""Each command and each many-client scenario at N and at 4N, beside redis-server; prints what grows faster than there.
 
 Times are CPU times of the server's process. What looks worse is measured again, and only what stays worse is
 reported.
@@ -76,7 +75,7 @@ def running(commands: dict[str, list[str]]) -> Iterator[dict[str, ServerStage]]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="make scaling ARGS=...", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make campaign NAME=scaling ARGS=...", description=__doc__)
     parser.add_argument("--size", type=int, default=1000, help="N")
     parser.add_argument(
         "--only", action="append", default=[], help="a part of a scenario's name; several add up"

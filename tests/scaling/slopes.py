@@ -1,4 +1,4 @@
-"""`make slopes`: resident memory of a server over a thousand rounds of each thing that makes and drops objects.
+"""Resident memory of a server over a thousand rounds of each thing that makes and drops objects.
 
 Owns: what counts as a slope. Must not know: what the rounds do.
 """
@@ -55,7 +55,7 @@ def snapshot_leaks(rounds: int) -> int:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="make slopes ARGS=...", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make campaign NAME=slopes ARGS=...", description=__doc__)
     parser.add_argument("--rounds", type=int, default=1000)
     parser.add_argument(
         "--only", action="append", default=[], help="a part of a round's name; several add up"

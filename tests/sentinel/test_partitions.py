@@ -1,4 +1,5 @@
-"""Real machines with a real network between them, as network namespaces; the full size is `make partitions`."""
+"""Real machines with a real network between them, as network namespaces; the full size is
+`make campaign NAME=partitions`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A small campaign: the state machine in simulations with faults, and a few mutants that must be detected.
 
-The full size is `make sentinels`.
+The full size is `make campaign NAME=sentinels`.
 """
 
 from __future__ import annotations

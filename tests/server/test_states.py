@@ -12,7 +12,7 @@ from campaigns.states import CONDITIONS, EVENTS, STATES, Cast, Scenario, all_pai
 from conformance.in_process import InProcessClient, InProcessTarget
 
 SEED = 7
-SCENARIOS = 40  # of each condition, out of all; `make states` plays them all
+SCENARIOS = 40  # of each condition, out of all; `make campaign NAME=states` plays them all
 TURNS = 3
 
 

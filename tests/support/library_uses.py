@@ -1,7 +1,7 @@
 """Each feature that uses a library, and the test that checks the feature's results.
 
 `tests/test_dependencies.py` fails if a requirement, an extra or a module that imports a library is missing here.
-`make lower-bounds` runs these tests on the oldest allowed versions.
+`make campaign NAME=lower-bounds` runs these tests on the oldest allowed versions.
 """
 
 from typing import NamedTuple

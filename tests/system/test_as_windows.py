@@ -1,6 +1,7 @@
 """Everything imports and runs without the POSIX-only modules, on the paths that it takes on Windows.
 
-support/as_windows has the simulation. `make platforms` runs the calls into Windows themselves, under Wine.
+support/as_windows has the simulation. `make campaign NAME=platforms` runs the calls into Windows themselves,
+under Wine.
 """
 
 import os

@@ -400,7 +400,9 @@ def test_no_test_affects_the_next(project: pytest.Pytester) -> None:
 @pytest.mark.parametrize("forked", [False, True])
 def test_global_clients_keep_working_and_leave_no_keys(project: pytest.Pytester, forked: bool) -> None:
     if forked and pytest.version_tuple >= (9,):
-        pytest.skip("pytest-forked does not work with pytest 9; `make versions` runs this with pytest 7")
+        pytest.skip(
+            "pytest-forked does not work with pytest 9; `make campaign NAME=versions` runs this with pytest 7"
+        )
     if forked:
         pytest.importorskip("pytest_forked")
     project.makepyfile("""

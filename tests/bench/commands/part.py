@@ -1,4 +1,4 @@
-"""The part `commands` of `make bench`: its options, its reports and its bounds."""
+"""The part `commands` of `make campaign NAME=bench`: its options, its reports and its bounds."""
 
 from __future__ import annotations
 

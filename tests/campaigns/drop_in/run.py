@@ -1,4 +1,5 @@
-"""Replaces Redis and Valkey with Gossamer and returns to them, under real podman and systemd: `make drop-in`.
+"""Replaces Redis and Valkey with Gossamer and returns to them, under real podman and systemd:
+`make campaign NAME=drop-in`.
 
 Needs root on Debian 12, and the servers of `make peers`. Everything runs in namespaces without a link to the host's
 network. No registry is used: a Debian with Python stands in for the base image, and the peers' programs with a short
@@ -39,7 +40,7 @@ def passes(name: str, scenario: Callable[[], None]) -> bool:
 
 def main() -> int:
     names = [name for scenarios in MACHINES.values() for name in scenarios]
-    parser = argparse.ArgumentParser(prog="make drop-in ARGS=...", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make campaign NAME=drop-in ARGS=...", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=names, default=names, help="these scenarios")
     parser.add_argument(
         "--wheel", help="install this wheel, or the one in this directory, in the images instead of compiling"

@@ -1,4 +1,4 @@
-"""`make kubernetes`: the chart's scenarios on real Kubernetes, under a client whose acknowledged writes are read back.
+"""The chart's scenarios on real Kubernetes, under a client whose acknowledged writes are read back.
 
 By default it builds the image, and starts three nodes in namespaces of their own. With --kubeconfig it uses that
 cluster instead, where it creates and deletes namespaces named gossamer-*, and skips the faults of nodes.

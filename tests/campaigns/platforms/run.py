@@ -1,4 +1,4 @@
-"""Installs and runs Gossamer on the platforms that this machine can provide or emulate: `make platforms`.
+"""Installs and runs Gossamer on the platforms that this machine can provide or emulate: `make campaign NAME=platforms`.
 
 Each part keeps its downloads and builds under build/platforms. Servers run in network namespaces of their own, and no
 setting of the host is changed. A part that lacks a program is left out, with the reason.
@@ -37,7 +37,7 @@ def outcome_of(part: str) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="make platforms", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make campaign NAME=platforms", description=__doc__)
     parser.add_argument("--only", type=some_of(PARTS), default=",".join(PARTS), help="some of: %(default)s")
     parts = parser.parse_args().only
     outcomes = {}

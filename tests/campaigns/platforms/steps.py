@@ -1,4 +1,4 @@
-"""What the parts of `make platforms` share: commands, downloaded programs, and the plain wheel.
+"""What the parts of `make campaign NAME=platforms` share: commands, downloaded programs, and the plain wheel.
 
 Downloads and builds use the machine's network. Whatever starts a server runs through `isolated`.
 """

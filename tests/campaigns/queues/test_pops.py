@@ -1,4 +1,4 @@
-"""`make queues` blames a worker only for a job that the log shows it to have popped."""
+"""`make campaign NAME=maintenance ARGS=queues` blames a worker only for a job that the log shows it to have popped."""
 
 from pathlib import Path
 

@@ -11,7 +11,7 @@ from campaigns.shards.writing import run_writes
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="make shards ARGS=...", description=__doc__)
+    parser = argparse.ArgumentParser(prog="make campaign NAME=shards ARGS=...", description=__doc__)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument(
         "--runs", type=int, default=24, help="seeds in the test kit; 12 cover all configurations"

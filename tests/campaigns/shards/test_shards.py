@@ -1,4 +1,4 @@
-"""A short run of `make shards`, and proof that it detects wrong results."""
+"""A short run of `make campaign NAME=shards`, and proof that it detects wrong results."""
 
 import pytest
 

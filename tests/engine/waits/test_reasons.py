@@ -29,7 +29,7 @@ def test_the_design_notes_show_the_table_of_reasons():
 
 @pytest.mark.slow
 def test_every_pair_of_reasons_follows_the_table_and_leaves_no_cycle():
-    """Each pair meets one event, and each reason every event. `make states` plays all combinations."""
+    """Each pair meets one event, and each reason every event. `make campaign NAME=states` plays all combinations."""
     events = wait_pairs.EVENTS
     scenarios = [(a, b, events[(a.index + b.index) % len(events)]) for a in REASONS for b in REASONS]
     with contextlib.closing(wait_pairs.Stage()) as stage, contextlib.ExitStack() as stack:

@@ -1,4 +1,5 @@
-"""`gossamer pod` on real processes, with a loopback address for each pod. `make kubernetes` has the real thing."""
+"""`gossamer pod` on real processes, with a loopback address for each pod. `make campaign NAME=kubernetes` has
+the real thing."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""The checker of `make quorum` on synthetic histories, and a small run of the campaign."""
+"""The checker of `make campaign NAME=quorum` on synthetic histories, and a small run of the campaign."""
 
 import os
 import subprocess

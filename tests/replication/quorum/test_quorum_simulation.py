@@ -1,4 +1,5 @@
-"""`durability quorum` in the simulator: a small part of what `make quorum-simulator` runs, and every mutant."""
+"""`durability quorum` in the simulator: a small part of what `make campaign NAME=quorum-simulator` runs, and
+every mutant."""
 
 import os
 import subprocess

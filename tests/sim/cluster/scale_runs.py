@@ -1,4 +1,4 @@
-"""How large clusters behave, in virtual time: `make scale`.
+"""How large clusters behave, in virtual time: `make campaign NAME=scale`.
 
     PYTHONPATH=tests python -m sim.cluster.scale_runs                         all that docs/benchmarks.md reports
     PYTHONPATH=tests python -m sim.cluster.scale_runs --shards 100 --killed 10,50 --rules valkey-9
