@@ -461,7 +461,7 @@ DEPLOYMENT: Final = {
     ),
     "versions": Campaign(
         "The test kit works with old and new releases of Python, redis-py, valkey-py and pytest",
-        only("PYTHONPATH=tools try_versions"),
+        only("PYTHONPATH=tools:tests try_versions"),
         small=[],
         full=["oldest newest", "lua-5.1 fallback pytest-6", "redis-5 redis-6 redis-7"],
         size="eight environments",
@@ -469,7 +469,7 @@ DEPLOYMENT: Final = {
     ),
     "lower-bounds": Campaign(
         "Each feature works with the oldest allowed version of its libraries",
-        only("PYTHONPATH=tools try_lower_bounds"),
+        only("PYTHONPATH=tools:tests try_lower_bounds"),
         small=[],
         full=[""],
         size="every dependency",
