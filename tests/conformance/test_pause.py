@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from conformance.releases import PROGRAMS, RELEASES
-from support.servers import ServerAbsent, ServerProcess
-from support.wire import WireClient
+from support.servers import ServerAbsent, ServerProcess, wait_until
+from support.wire import WireClient, encode
 
 pytestmark = pytest.mark.peers
 
@@ -77,3 +77,20 @@ def test_the_same_requests_wait_for_the_end_of_a_pause_of_writes(compat: str) ->
             pytest.skip(f"{absent} is absent")
     for mine, other in zip(*outcomes, strict=True):
         assert mine == other
+
+
+@pytest.mark.parametrize("compat", RELEASES)
+def test_a_paused_pipeline_ends_before_that_of_a_client_which_it_has_unblocked(compat: str) -> None:
+    for kind, arguments in ((PROGRAMS[compat], []), ("gossamer", ["--compat", compat])):
+        try:
+            with ServerProcess(kind, arguments) as server:
+                control, consumer, producer = server.client(), server.client(), server.client()
+                consumer.send_raw(encode(["BLPOP", "q", "0"]) + encode(["GET", "k"]))
+                wait_until(lambda: server.info("clients")["blocked_clients"] == "1")
+                control.call("CLIENT", "PAUSE", "60000", "WRITE")
+                producer.send_raw(encode(["RPUSH", "q", "a"]) + encode(["SET", "k", "v"]))
+                wait_until(lambda: server.info("clients")["blocked_clients"] == "2")
+                control.call("CLIENT", "UNPAUSE")
+                assert [consumer.read().plain() for _ in range(2)] == [[b"q", b"a"], b"v"], kind
+        except ServerAbsent as absent:
+            pytest.skip(f"{absent} is absent")

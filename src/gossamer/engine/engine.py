@@ -409,8 +409,12 @@ class Engine(Resumer):
         budget.stop()
 
     def resume_pipeline(self, client: Client) -> None:
-        """Resume a request, and then run those that its client has sent after it."""
+        """Resume a request, and run those that its client has sent after it, before those of clients that it serves."""
+        position = len(self.loop_state.resumed)
         self.resume(client)
+        resumed = self.loop_state.resumed
+        if len(resumed) > position + 1 and resumed[-1] is client:
+            resumed.insert(position, resumed.pop())
         if self.blocking.blocked_keys.ready:
             self.blocking.serve_ready()
         self.resume_clients()
