@@ -52,6 +52,7 @@ SENTINEL = b"=== end of the sequence ==="
 TTL_TOLERANCE_MS = 2000
 LOOKS_AGAIN = 3
 STORING_SETS = (b"SINTERSTORE", b"SUNIONSTORE", b"SDIFFSTORE")
+SCRIPT_CALLS = (b"EVAL", b"EVALSHA", b"FCALL")
 PACKED = (b"listpack", b"ziplist", b"intset")  # encodings whose order is defined
 
 
@@ -126,8 +127,13 @@ class Outcome:
     """What one target did with a sequence. `observed[i][c]`: the replies that client c received by step i."""
 
     def __init__(
-        self, steps: Sequence[Step], observed: list[list[list[Reply]]], content: dict[str, object]
+        self,
+        steps: Sequence[Step],
+        observed: list[list[list[Reply]]],
+        content: dict[str, object],
+        target_name: str = "",
     ) -> None:
+        self.target_name = target_name  # that of a real server is its release
         self.steps = steps
         self.observed = observed
         self.content = content
@@ -166,7 +172,7 @@ def carry_out(
         content = content_of(target)
         if with_digest:
             content["DEBUG DIGEST"] = target.control().call("DEBUG", "DIGEST").raw
-        return Outcome(steps, observed, content)
+        return Outcome(steps, observed, content, target.name)
     except (OSError, EOFError) as error:
         raise TargetFailed(f"{target.name}: {error!r}\n{show_steps(steps)}\n{target.explain()}") from error
     finally:
@@ -374,6 +380,22 @@ def defined_content(outcome: Outcome) -> dict[str, object]:
     return content
 
 
+def final_differences(ours: Outcome, theirs: Outcome) -> list[str]:
+    """How the contents differ at the end of a sequence.
+
+    A number that a script sets is `int` here, and `embstr` in Valkey 9.1 (docs/reference/compatibility.md).
+    """
+    mine, other = dict(defined_content(ours)), defined_content(theirs)
+    if theirs.target_name == "valkey:9.1":
+        keys = {step.argv[3] for step in ours.steps if step.argv[0].upper() in SCRIPT_CALLS and step.argv[3:]}
+        for name in (
+            {f"db{db} {key!r}" for db in range(DATABASES) for key in keys} & mine.keys() & other.keys()
+        ):
+            if (mine[name][1], other[name][1]) == (b"int", b"embstr"):
+                mine[name] = (b"string", b"embstr", *mine[name][2:])
+    return content_differences(mine, other)
+
+
 def difference(ours: Outcome, theirs: Outcome) -> str | None:
     """The first step whose replies differ, or differing content; reported with everything that led to it."""
     for position in range(max(len(ours.observed), len(theirs.observed))):
@@ -392,7 +414,7 @@ def difference(ours: Outcome, theirs: Outcome) -> str | None:
             )
         if fails_halfway(step, other):
             return None
-    changed = content_differences(defined_content(ours), defined_content(theirs))
+    changed = final_differences(ours, theirs)
     if changed:
         return "the content differs after\n" + show_steps(ours.steps) + "\n" + "\n".join(changed)
     return None

@@ -32,9 +32,8 @@ from conformance.differential import (
     Target,
     TargetFailed,
     carry_out,
-    content_differences,
-    defined_content,
     fails_halfway,
+    final_differences,
     obey_laws,
     step_differs,
 )
@@ -92,7 +91,7 @@ class Tally:
             if position < len(ours.steps) and fails_halfway(ours.steps[position], other):
                 return
         self.cases += 1
-        changed = content_differences(defined_content(ours), defined_content(theirs))
+        changed = final_differences(ours, theirs)
         if changed:
             self.reasons[shortened("the content differs:" + changed[0].replace("\n", " "))] += 1
         else:
@@ -205,14 +204,20 @@ def written(page: str, generated: Sequence[str]) -> str:
     return before + BEGIN + "\n\n" + "\n".join(generated) + "\n\n" + END + after
 
 
-def main() -> int:
+def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description="Compare every command group with the real servers.")
     parser.add_argument("--sequences", type=int, default=60, help="random sequences per group and server")
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=random.SystemRandom().randrange(1 << 32),
+        help="replay the run that printed it",
+    )
     parser.add_argument("--group", action="append", choices=GROUPS)
     parser.add_argument("--write", type=Path, help="the page whose generated section is renewed")
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     generated = [f"{options.sequences} sequences per group, seed {options.seed}.", "", *SUMMARY_HEADER]
+    print(generated[0], flush=True)
     unequal = 0
     with server_pool() as pool:
         for compat in RELEASES:
@@ -234,7 +239,10 @@ def main() -> int:
                     print(f"    {count} times: {reason}", flush=True)
                 unequal += tally.unequal
             generated.append(summary_row(version, compat, tallies, absent_commands(compat)))
-    if options.write and not options.group and generated[-1] not in SUMMARY_HEADER:
+    if generated[-1] in SUMMARY_HEADER:
+        print("nothing was compared")
+        return 1
+    if options.write and not options.group:
         options.write.write_text(
             written(options.write.read_text(encoding="utf-8"), generated), encoding="utf-8"
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from conformance.arguments import Group, Snippet, Step
-from conformance.differential import ProcessTarget, TargetFailed, assert_same
+from conformance.differential import ProcessTarget, TargetFailed, assert_same, carry_out
 from support.servers import ServerAbsent, ServerPool
 
 pytestmark = pytest.mark.peers
@@ -44,6 +44,16 @@ def test_different_servers_are_distinguished(servers: ServerPool, line: str, sho
     redis, valkey = target(servers, "redis:7.0"), target(servers, "valkey:8.0")
     with pytest.raises(AssertionError, match=shows):
         assert_same(redis, valkey, Group("harness", []), sequence(line), 2)
+
+
+@pytest.mark.parametrize("compat", ["valkey:9.1"])
+def test_the_known_difference_in_the_encoding_of_a_scripts_number_exists_and_passes(servers, compat):
+    theirs = ProcessTarget(target(servers, compat).server, compat)
+    ours = ProcessTarget(servers.get("gossamer", compat), "gossamer")
+    group, steps = Group("harness", []), sequence("EVAL redis.call('SET',KEYS[1],ARGV[1]) 1 k 12")
+    contents = [carry_out(each, group, steps, 2, with_digest=False).content for each in (ours, theirs)]
+    assert [each["db0 b'k'"][1] for each in contents] == [b"int", b"embstr"]
+    assert_same(ours, theirs, group, steps, 2, with_digest=True)
 
 
 def test_a_different_push_of_another_client_is_seen(servers: ServerPool) -> None:
