@@ -40,6 +40,11 @@ class Incident:
             self.primaries[shard].value("FLUSHALL")
         self.world.sleep(3)
 
+    def move_slots(self, source, target, count):
+        ids = [self.primaries[shard].value("CLUSTER", "MYID").decode() for shard in (source, target)]
+        with self.site.application.changed_by_others():
+            self.calendar.events.move_slots(*ids, count)
+
     def refill(self, shard, old):
         for _, key in old:
             self.primaries[shard].value("SET", key + b":new", 1)
@@ -53,6 +58,14 @@ class Incident:
         for command in commands:
             run = self.site.run(command)
             assert run.status == 0 and ", run:" not in run.text, run.text
+        return commands
+
+    def follow_advice_beyond_dry_runs(self):
+        """A command that does not claim to know the slots is a dry run. The operator then runs it for real."""
+        commands = self.follow_advice()
+        for command in commands:
+            if command.endswith(" --dry-run"):
+                assert self.site.run(command.removesuffix(" --dry-run")).status == 0
         return commands
 
 
@@ -116,6 +129,48 @@ def test_keys_that_were_moved_into_the_flushed_shard_return(setup):
             assert command.endswith(" --dry-run")
             assert incident.site.run(command.removesuffix(" --dry-run")).status == 0
         assert incident.data() == before
+
+
+@pytest.mark.parametrize("setup", ["nightly", "archiver"])
+@pytest.mark.parametrize(
+    ("moved_before", "moved_after"),
+    [(0, 1), (0, -1), (2, -1), (-1, 1), (2, -2)],
+)
+def test_every_flushed_key_returns_wherever_its_slot_has_moved(setup, moved_before, moved_after):
+    """That many slots move into the shard before and after its flush; a negative number of them moves out."""
+    with incident_of(setup) as incident:
+
+        def move(count):
+            if count:
+                incident.move_slots(*((0, 1) if count > 0 else (1, 0)), abs(count))
+
+        wanted = incident.site.application.read()
+        move(moved_before)
+        incident.flush(1)
+        move(moved_after)
+        assert incident.site.application.read() != wanted
+        incident.back_up()
+        incident.follow_advice_beyond_dry_runs()
+        assert incident.site.application.read() == wanted
+
+
+@pytest.mark.parametrize("moved", [0, 2])
+def test_every_key_of_a_lost_shard_returns_also_from_slots_that_it_has_received(moved):
+    with incident_of("nightly") as incident:
+        wanted, cluster = incident.site.application.read(), incident.site.system
+        if moved:
+            incident.move_slots(0, 1, moved)
+        with incident.site.application.changed_by_others():
+            for server in cluster.shards[1]:
+                server.kill()
+                cluster.servers.remove(server)
+            incident.world.sleep(3 * incident.world.failure_s)
+            incident.world.succeed(f"cluster fix {cluster} --fix-with-unreachable-primaries --yes")
+            incident.world.succeed(f"cluster forget {cluster} --dead --yes")
+        incident.back_up()
+        (command,) = incident.follow_advice_beyond_dry_runs()
+        assert incident.site.application.read() == wanted
+        assert ("--slots" in command) == (not moved)
 
 
 def test_an_archive_knows_the_slots_that_a_shard_had_at_its_flush():

@@ -32,8 +32,13 @@ EVENT_WORDS: Final = {
     Event.EMPTY_START: "a restart without data",
     Event.LOST_SLOTS: "a loss of slots",
 }
-# The commands that each flush counter adds up, by the suffix of its name in a census.
-FLUSH_COUNTERS: Final = {"": ("flushall", "flushdb", "sflush"), " flushall": ("flushall",)}
+# The commands that each counter adds up, by the suffix of its name in a census. Moves make an event's slots unknown.
+FLUSH_COUNTERS: Final = {
+    "": ("flushall", "flushdb", "sflush"),
+    " flushall": ("flushall",),
+    # Not CLUSTER MIGRATION, which a monitor may poll.
+    " moves": ("migrate", "restore-asking", "cluster|migrateslots", "cluster|syncslots"),
+}
 COMMAND_BYTES: Final = 256  # what a command may add to an AOF beyond its request, as when a script runs it
 JUST_STARTED_S: Final = 60  # an archiver makes its next backup within this time, and before anyone reshards
 IMPORT_COMMANDS: Final = ("restore-asking", "cluster|migration", "cluster|syncslots")  # of slots' keys
@@ -77,6 +82,11 @@ class ShardReport:
     def flushes(self) -> dict[str, int]:
         """The flush counters of all servers that have command statistics."""
         return {name: count for info in self.infos() for name, count in flush_counters(info).items()}
+
+    def has_moved_keys(self, known: dict[str, int]) -> bool:
+        """Whether it has sent or received keys since the `known` counters. The slots may have come back since."""
+        counters = self.flushes().items()
+        return any(name.endswith(" moves") and count not in (0, known.get(name)) for name, count in counters)
 
 
 def read_reports(shards: Sequence[Shard], access: Access) -> list[ShardReport]:
@@ -166,12 +176,13 @@ def has_new_history(report: ShardReport, known: dict[str, int], state: State) ->
     return began_at < min(old.offset for old in state.shards)
 
 
-def has_same_slots(report: ShardReport, snapshot: State, event: Event) -> bool:
+def has_same_slots(report: ShardReport, snapshot: State, known: dict[str, int], event: Event) -> bool:
     """Whether a shard had its present slots at an event. If some have moved, they may have done so after it."""
     uptime_s = report.foremost().number("uptime_in_seconds")
     if event is Event.EMPTY_START and uptime_s is not None and uptime_s < JUST_STARTED_S:
         return True
-    return any(slot_mask(old.slots) == report.slots() for old in snapshot.backup.shards)
+    is_unchanged = any(slot_mask(old.slots) == report.slots() for old in snapshot.backup.shards)
+    return is_unchanged and not report.has_moved_keys(known)
 
 
 def events_since(
@@ -195,7 +206,7 @@ def events_since(
             event = Event.FLUSH_ALL
         if event is Event.NONE:
             continue
-        is_exact = is_cluster and has_same_slots(report, snapshot, event)
+        is_exact = is_cluster and has_same_slots(report, snapshot, known, event)
         slots = report.slots()
         if not is_exact:
             slots |= slot_mask(
@@ -239,5 +250,6 @@ def lost_slots(
             gone |= slot_mask(old.slots)
     other = lost_range(old_counts.without(gone), new_counts.without(gone))
     # The shard may have received other slots since `snapshot`, or given some away.
-    is_exact = not other and have_all_lost_keys(old_counts, new_counts, gone)
+    has_moved = any(report.has_moved_keys(before.flushes) for report in reports)
+    is_exact = not (other or has_moved) and have_all_lost_keys(old_counts, new_counts, gone)
     return [ShardEvent(Event.LOST_SLOTS, gone | other, is_exact)] if gone or other else []
