@@ -32,7 +32,7 @@ def hand_over(simulator: Simulator, source: Process, target: Process, slots: lis
     for slot in slots:
         drop_keys(target, slot)
         copy_keys(source, target, slot)
-    target.was_empty_target |= target.state.myself.slot_count == 0
+    simulator.observer.on_import(target)
     name = simulator.new_id()
     simulator.record(source, f"hands slots {slots[:5]} over to n{target.index}")
     offer = handover.begin(source.machine.core, name, slots, to, True)

@@ -40,8 +40,8 @@ class Moves:
         process.machine.core.now_ms = self.simulator.now
         former_epoch = process.state.myself.config_epoch
         process.guard(set_slot, process.machine.core, slot, action, node)
-        if process.state.myself.config_epoch != former_epoch:
-            self.simulator.observer.on_epoch_without_vote(process)
+        if action == b"node" and target is process:
+            self.simulator.observer.on_setslot(process, slot, former_epoch)
         if process.alive:
             process.guard(process.machine.settle, self.simulator.now)
         return process.alive

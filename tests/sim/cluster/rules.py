@@ -4,11 +4,13 @@ votes        a node votes once in an epoch, also over its crashes
 winners      an epoch has one winner
 epochs       the current epoch of a node never falls, also over its crashes, unless its disk failed; a config epoch is
              not above it
-owners       two nodes never claim a slot with one config epoch, unless SETSLOT NODE took it without a vote
+owners       two nodes never claim a slot with one config epoch, unless SETSLOT NODE has taken that epoch without a
+             vote. Even then it must be the moved slot, or the node must have been replaced without knowing it
 minority     a primary that has not reached most of the others for long takes no writes
 split brain  two nodes do not take writes to the same slots for long
 writes       what a replica acknowledged, and then was confirmed to the client, is there in the end
-agreement    after everything has healed, all agree on members, roles and slots, soon
+agreement    after everything has healed, all agree on members, roles and slots, soon; a primary with replicas has
+             slots, unless its first import was aborted
 forgotten    a node that all have forgotten does not come back
 """
 
@@ -22,6 +24,7 @@ from gossamer.cluster.wire import AUTH_REQUEST, NO_ID, PING, Message
 from sim.cluster.simulator import Observer, Process, Simulator
 
 MINORITY_GRACE_MS: Final = 300
+ALL_SLOTS: Final = -1  # as a mask
 
 
 class Rules(Observer):
@@ -35,7 +38,11 @@ class Rules(Observer):
         self.claims: dict[tuple[int, bytes], bytes] = {}  # (config epoch, sender) -> slots
         self.claimers: dict[int, set[bytes]] = {}
         self.by_hand = False  # epochs without votes
-        self.setslot_epochs: set[int] = set()
+        # (config epoch that SETSLOT NODE took, node) -> the mask of the slots that another node may claim with it
+        self.exempt: dict[tuple[int, bytes], int] = {}
+        self.opposed: dict[int, bytes] = {}  # process -> the primary that it has last asked to replace
+        self.replaced: set[bytes] = set()  # primaries that have not become replicas since
+        self.first_imports: set[int] = set()  # processes without slots whose import has not succeeded
         self.split_brain_spans: dict[
             tuple[int, int], tuple[int, int]
         ] = {}  # processes -> since when, and until when
@@ -65,11 +72,36 @@ class Rules(Observer):
             epoch = process.machine.core.election.epoch
             if self.winners.setdefault(epoch, process.index) != process.index:
                 self.violate("winners", f"n{process.index} and n{self.winners[epoch]} win epoch {epoch}")
+            former = self.opposed.get(process.index, NO_ID)
+            self.replaced.add(former)
+            for taken, node_id in self.exempt:
+                if node_id == former and taken >= epoch:
+                    self.exempt[taken, node_id] = ALL_SLOTS
 
-    def on_epoch_without_vote(self, process: Process) -> None:
-        self.setslot_epochs.add(process.state.myself.config_epoch)
+    def on_setslot(self, process: Process, slot: int, former_epoch: int) -> None:
+        """SETSLOT NODE has given a node a slot. Several moves in a row share one new epoch."""
+        myself = process.state.myself
+        key = (myself.config_epoch, myself.node_id)
+        if myself.config_epoch != former_epoch or key in self.exempt:
+            mask = ALL_SLOTS if myself.node_id in self.replaced else 1 << slot
+            self.exempt[key] = self.exempt.get(key, 0) | mask
+
+    def on_import(self, process: Process) -> None:
+        """A handover to this node begins."""
+        if not process.state.myself.slot_count:
+            self.first_imports.add(process.index)
+
+    def track_role(self, process: Process, message: Message) -> None:
+        """Record what ends an exemption, and whom a candidate would replace."""
+        if message.kind == AUTH_REQUEST:
+            self.opposed[process.index] = message.primary
+        if process.state.myself.primary is not None:
+            self.replaced.discard(message.sender)
+        if process.state.my_primary().slot_count and not process.state.handovers:
+            self.first_imports.discard(process.index)
 
     def on_message(self, process: Process, message: Message) -> None:
+        self.track_role(process, message)
         info_fields = (
             process.simulator.now,
             process.index,
@@ -92,13 +124,16 @@ class Rules(Observer):
         self.claims[message.config_epoch, message.sender] = message.slots
         claimers = self.claimers.setdefault(message.config_epoch, set())
         claimers.add(message.sender)
-        if len(claimers) > 1 and not self.by_hand and message.config_epoch not in self.setslot_epochs:
-            mine = int.from_bytes(message.slots, "little")
+        if not self.by_hand:
             for other in claimers:
-                if other != message.sender:
-                    if int.from_bytes(self.claims[message.config_epoch, other], "little") & mine:
-                        text = f"two nodes claim a slot with config epoch {message.config_epoch}"
-                        self.violate("owners", text)
+                if other != message.sender and self.contested(message.config_epoch, message.sender, other):
+                    self.violate("owners", f"two nodes claim a slot with config epoch {message.config_epoch}")
+
+    def contested(self, epoch: int, one: bytes, other: bytes) -> int:
+        """The mask of the slots that both nodes claim with this epoch, and must not."""
+        both = int.from_bytes(self.claims[epoch, one], "little")
+        both &= int.from_bytes(self.claims[epoch, other], "little")
+        return both & ~self.exempt.get((epoch, one), 0) & ~self.exempt.get((epoch, other), 0)
 
     def on_write(self, simulator: Simulator, process: Process, alone_since_ms: int) -> None:
         """A node accepts a write. Also gets since when it has been without a majority; 0: it has one."""
@@ -126,7 +161,9 @@ class Rules(Observer):
         alive = [process for process in simulator.processes if process.alive and not process.forgotten]
         ids = {process.state.myself.node_id for process in alive}
         first = alive[0].state
-        may_be_empty = {process.state.myself.node_id for process in alive if process.was_empty_target}
+        may_be_empty = {
+            process.state.myself.node_id for process in alive if process.index in self.first_imports
+        }
         for process in alive:
             state = process.state
             if not state.is_ok:

@@ -48,7 +48,9 @@ class Observer:
 
     def on_promotion(self, process: Process) -> None: ...
 
-    def on_epoch_without_vote(self, process: Process) -> None: ...
+    def on_setslot(self, process: Process, slot: int, former_epoch: int) -> None: ...
+
+    def on_import(self, process: Process) -> None: ...
 
 
 class Wire:
@@ -96,7 +98,6 @@ class Process:
         self.last_received_ms = 0
         self.has_data = False  # of the primary that it follows
         self.has_foreign_data = False  # of its former shard: it does not offer that history to its primary
-        self.was_empty_target = False  # of a handover: if that was aborted, its shard has no slots
         self.loses_data = False  # with the next start
         self.guarded_until_ms = 0  # it may have less than its replicas
         self.asked_ms = 0  # when a replica with more last wanted to follow it
