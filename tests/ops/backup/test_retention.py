@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -36,6 +37,7 @@ from support.systems.clusters import ClusterOfProcesses
 from support.tools.archiving import AT_ONCE
 
 NOW = datetime(2026, 12, 17, 3, tzinfo=UTC)
+MONTH_DAYS = (31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 
 
 @pytest.fixture
@@ -65,7 +67,7 @@ def backup_at(store, at, is_complete=True, hours=0, source="s"):
     manifest.shards.append(ShardRecord("shard-0.rdb.zst", "n", "primary", [], at_ms, stored_bytes=1))
     store.put(f"{name}/shard-0.rdb.zst", b"x")
     if hours:
-        store.put(f"{name}/stream/0/{0:016x}-{1:016x}-{at_ms}-{at_ms + hours * 3_600_000}.zst", b"x")
+        store.put(f"{name}/stream/0/{0:016x}-{1:016x}-{at_ms}-{at_ms + int(hours * 3_600_000)}.zst", b"x")
     if is_complete:
         write_manifest(store, manifest, None)
     return name
@@ -86,6 +88,66 @@ def test_the_newest_of_each_period_is_kept_and_leftovers_are_deleted(store):
     assert set(names) - set(expired) == {names[0], names[1], names[3], "20261213-150000", "20261130-150000"}
     assert unfinished == [old_leftover]
     assert set(leaving(store, "daily=0")[0]) == set(names[1:])
+
+
+def period_number(period, at_s):
+    """Counts the UTC calendar periods since 1970, without the standard library's calendar."""
+    day, month = at_s // 86400, 0
+    if period in ("hourly", "daily", "weekly"):
+        return {"hourly": at_s // 3600, "daily": day, "weekly": (day + 3) // 7}[period]  # day 0 is a Thursday
+    while day >= (length := 29 if month % 48 == 25 else MONTH_DAYS[month % 12]):  # 1972 is a leap year
+        day, month = day - length, month + 1
+    return month if period == "monthly" else month // 12
+
+
+@pytest.fixture
+def daylight_saving_time(monkeypatch):
+    """The local time zone is that of Berlin, if the platform can change it."""
+    apply = getattr(time, "tzset", lambda: None)
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        apply()
+        yield
+    apply()
+
+
+@pytest.mark.usefixtures("daylight_saving_time")
+@pytest.mark.parametrize("period", ["hourly", "daily", "weekly", "monthly", "yearly"])
+@pytest.mark.parametrize(
+    ("first_day", "gap_minutes"),
+    [
+        pytest.param("2026-12-20", 23 * 60, id="January begins in week 53"),
+        pytest.param("2024-12-15", 23 * 60, id="December ends in week 1"),
+        pytest.param("2026-12-31", 50, id="the hours around New Year"),
+        pytest.param("2028-02-10", 23 * 60, id="a leap day"),
+        pytest.param("2027-03-27", 50, id="daylight saving time begins"),
+        pytest.param("2027-10-30", 50, id="daylight saving time ends"),
+        pytest.param("2026-01-01", 29 * 24 * 60 + 60, id="most periods have no backup"),
+        pytest.param("2026-01-01", 365 * 24 * 60, id="the same date in each year"),
+    ],
+)
+def test_pruning_after_each_backup_keeps_the_newest_of_the_last_periods(period, first_day, gap_minutes):
+    first = datetime.fromisoformat(first_day).replace(tzinfo=UTC)
+    stored, newest_by_number = [], {}
+    for number in range(70):
+        at = first + timedelta(minutes=number * gap_minutes)
+        name, at_s = at.strftime(NAME_FORM), int(at.timestamp())
+        stored.append(Manifest(name, "s", "single", "replication", at_s * 1000))
+        kept = dict(kept_by_rules(stored, {period: 4}))
+        stored = [each for each in stored if each.name in kept]
+        newest_by_number[period_number(period, at_s)] = name
+        assert [each.name for each in stored] == list(newest_by_number.values())[-4:]
+
+
+@pytest.mark.usefixtures("daylight_saving_time")
+@pytest.mark.parametrize("period", ["daily", "weekly", "monthly", "yearly"])
+@pytest.mark.parametrize("hours", [23.5, 24.5])
+def test_an_archive_is_kept_only_if_it_reaches_into_a_kept_period(store, period, hours):
+    """A day, a week, a month and a year begin 24 hours after this archive."""
+    archived = backup_at(store, datetime(2023, 12, 31, tzinfo=UTC), hours=hours)
+    backup_at(store, datetime(2024, 1, 1, 12, tzinfo=UTC))
+    backup_at(store, NOW)
+    assert leaving(store, f"{period}=2")[0] == ([] if hours > 24 else [archived])
 
 
 @pytest.mark.parametrize("text", ["daily", "daily=x", "sometimes=3", "", "daily=7,daily=1"])
