@@ -154,6 +154,18 @@ def test_every_flushed_key_returns_wherever_its_slot_has_moved(setup, moved_befo
         assert incident.site.application.read() == wanted
 
 
+def test_the_keys_of_a_slot_that_leaves_quickly_after_an_archived_flush_return():
+    with incident_of("archiver") as incident:
+        wanted = incident.site.application.read()
+        incident.move_slots(0, 1, 2)
+        incident.world.sleep(3)
+        incident.primaries[1].value("FLUSHALL")
+        incident.move_slots(1, 0, 1)
+        incident.world.sleep(3)
+        incident.follow_advice()
+        assert incident.site.application.read() == wanted
+
+
 @pytest.mark.parametrize("moved", [0, 2])
 def test_every_key_of_a_lost_shard_returns_also_from_slots_that_it_has_received(moved):
     with incident_of("nightly") as incident:

@@ -130,6 +130,18 @@ def test_the_conflicts_of_the_first_run_are_reported_by_the_last(scene):
     assert data(scene.target) == {(0, key.encode()): (b"backup", False) for key in set(JOBS) - set(finished)}
 
 
+def test_no_checkpoint_passes_a_key_that_the_target_has_refused(scene):
+    documents = [f"document:{number}" for number in range(200)]
+    do(scene.source, *(["JSON.SET", key, "$", "{}"] for key in documents))
+    succeeds("backup", scene.source, scene.store)
+    do(scene.target, "ACL SETUSER default -restore")  # only strings can be written without it
+    scene.stop("Ctrl-C")
+    assert scene.restored()
+    do(scene.target, "ACL SETUSER default +restore")
+    succeeds(*scene.words)
+    assert do(scene.target, ["EXISTS", *documents]) == len(documents)
+
+
 def follow(output):
     [line] = re.findall("run: (gossamer .*)", output)
     for command in line.split(" && "):
