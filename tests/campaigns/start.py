@@ -88,7 +88,11 @@ def command_of(campaign: Campaign, arguments: Sequence[str]) -> Command:
 
 
 def execute(command: Command) -> int:
-    return subprocess.call(command.words, cwd=ROOT, env=command.environment)
+    process = subprocess.Popen(command.words, cwd=ROOT, env=command.environment)
+    try:
+        return process.wait()
+    finally:
+        process.wait()  # after Ctrl-C, the program stops its servers; subprocess.call would kill it instead
 
 
 def prepare(campaign: Campaign) -> None:

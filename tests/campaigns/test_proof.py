@@ -164,8 +164,8 @@ def test_a_slice_that_does_not_end_fails_and_its_processes_are_ended(clone):
     clone.edit("tests/campaigns/catalog.py", 'Campaign("suite")', 'Campaign("suite", minutes=0.02)')
     os.mkfifo(clone.root / "build/held")
     held = os.open(clone.root / "build/held", os.O_RDONLY | os.O_NONBLOCK)
-    hang = "signal.signal(signal.SIGINT, signal.SIG_IGN); held = open('build/held', 'w'); time.sleep(600)"
-    clone.write("build/suite-0", hang)
+    stubborn_child = "os.fork() or signal.signal(signal.SIGINT, signal.SIG_IGN)"
+    clone.write("build/suite-0", f"held = open('build/held', 'w'); {stubborn_child}; time.sleep(600)")
     assert clone.proof("--only", "suite")[0] == 1
     assert clone.rows()["suite"]["result"] == "failed" and "did not end" in clone.rows()["suite"]["note"]
     os.set_blocking(held, True)
@@ -177,8 +177,11 @@ def test_an_interrupted_proof_resumes_at_its_slice_unless_the_source_has_changed
     proof_id = "int(pathlib.Path(f'/proc/{os.getppid()}/stat').read_text().split()[3])"
     if not Path("/proc/self/stat").exists():
         pytest.skip("the campaign finds the proof's process through /proc")
-    clone.write("build/disks-1", f"os.kill({proof_id}, signal.SIGTERM); time.sleep(600)")
+    interruption = f"os.kill({proof_id}, signal.SIGTERM); time.sleep(600)"
+    clean_up = "time.sleep(0.5); pathlib.Path('build/cleaned').touch()"
+    clone.write("build/disks-1", f"try: {interruption}\nfinally: {clean_up}")
     status, first = clone.proof("--only", "disks")
+    assert (clone.root / "build/cleaned").exists()
     assert status != 0 and "unfinished: 1 of 3 slices have passed" in clone.page()
     assert "disks: unfinished" in clone.release()[1]
     clone.edit("README.md", "", "Not the source.")
