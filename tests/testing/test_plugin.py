@@ -251,6 +251,26 @@ def test_nothing_is_imported_before_a_fixture_is_used(project: pytest.Pytester) 
     run_alone(project).assert_outcomes(passed=1)
 
 
+@pytest.mark.processes
+def test_pytest_rewrites_the_projects_assertions_but_not_the_servers(project, monkeypatch):
+    monkeypatch.setenv("PYTEST_ADDOPTS", "--assert=rewrite")
+    monkeypatch.delenv(
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD"
+    )  # pytest marks the packages of the plugins that it finds
+    project.makepyfile("""
+        import sys
+
+        def test_loaders(redis_client):
+            def by_pytest(module):
+                return type(module.__spec__.loader).__module__.startswith("_pytest")
+
+            assert by_pytest(sys.modules[__name__])
+            ours = {name for name, module in sys.modules.items() if name.startswith("gossamer.") and by_pytest(module)}
+            assert ours <= {"gossamer.testing", "gossamer.testing.plugin"}
+    """)
+    project.runpytest_subprocess().assert_outcomes(passed=1)
+
+
 @pytest.mark.slow
 def test_the_same_tests_run_on_another_server(
     project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch

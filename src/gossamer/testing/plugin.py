@@ -14,11 +14,13 @@ from __future__ import annotations
 
 import argparse
 import os
+import sys
 import tempfile
 import warnings
 import weakref
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import pytest
@@ -43,6 +45,20 @@ LOG_LINES_SHOWN = 20
 
 class LeftOverClients(pytest.PytestWarning):
     """A test has ended, but some of its clients are still blocked, subscribed or in a transaction."""
+
+
+class WithoutRewriting:
+    """A `sys.meta_path` finder that imports Gossamer's modules as usual, ahead of pytest's own finder.
+
+    pytest rewrites the assertions in the whole package of a plugin. For the server, that takes seconds in every run
+    that has no cached result: the first, each one in CI, and all of them with PYTHONDONTWRITEBYTECODE.
+    """
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: object = None) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path) if name.startswith("gossamer.") else None
+
+    def remove(self) -> None:
+        sys.meta_path = [finder for finder in sys.meta_path if finder is not self]
 
 
 def release_option(compat: str) -> dict[str, Any]:
@@ -190,6 +206,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None]:
     """Set the `gossamer_env` variables before Django's settings or a Celery app are imported."""
+    finder = WithoutRewriting()
+    sys.meta_path.insert(0, finder)
+    early_config.add_cleanup(finder.remove)
     names = early_config.getini("gossamer_env")
     if names:
         session_of(early_config, early_config.known_args_namespace).set_variables(names)
