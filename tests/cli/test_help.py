@@ -108,6 +108,20 @@ def test_another_word_for_a_subcommand_gets_a_suggestion(line, meant):
     assert status != 0 and errors.endswith(f"did you mean {meant}?\n") and "secret" not in errors
 
 
+@pytest.mark.parametrize(
+    ("words", "ending"),
+    [
+        ("maxmemroy", "did you mean 'help maxmemory'?"),
+        ("field expiry", "did you mean 'help field'?"),
+        ("docker", "the manual (docs/index.md) has more"),
+    ],
+)
+def test_a_search_without_a_result_says_so(words, ending):
+    status, _, errors = run_tool(["help", *words.split()])
+    assert status == 2 and errors.startswith(f"gossamer help: nothing on '{words}'; ")
+    assert errors.endswith(f"{ending}\n")
+
+
 ALIASES = ("rdb report", "cluster backup", "cluster import", "cluster set-timeout")
 
 

@@ -137,7 +137,7 @@ def test_a_mistyped_subcommand_option_or_choice_gets_a_suggestion(name, contacte
     [
         ("version", "'--version'?", None),
         ("-V", "'--version'?", None),
-        ("help doctr", "'doctor'?", None),
+        ("help doctr", "'help doctor'?", None),
         ("secret@db doctor", "a subcommand must come first", None),
         ("doctor --jsno", "'--json'?", None),
         ("doctor -psecret", "HOST:PORT", None),

@@ -108,15 +108,17 @@ def asks_server_for_help(name: str, words: list[str]) -> bool:
 def show_help(names: list[str], searches: bool = False) -> int:
     """`gossamer help [WORD...]`, which `searches`, and `gossamer SUBCOMMAND --help`."""
     from gossamer.cli.help.contents import named_page
-    from gossamer.cli.help.topics import TOPICS
 
     page = named_page(names)
     if searches and names and (page is None or page.name.split()[1:] != names):
-        from gossamer.cli.help.search import search_page
+        from gossamer.cli.help.search import nothing_found, search_page
 
         page = search_page(names, page)
+        if page is None:
+            print(f"gossamer help: {nothing_found(names)}", file=sys.stderr)
+            return 2
     if page is None:
-        return refuse_unknown(names, [*COMMANDS, *TOPICS])
+        return refuse_unknown(names, [*COMMANDS])
     print(page.text())
     return 0
 

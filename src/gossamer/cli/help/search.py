@@ -14,8 +14,8 @@ from gossamer.cli.help.directives import descriptions, main_name
 from gossamer.cli.help.page import Page, Section
 from gossamer.cli.help.topics import ALIASES, TOPICS
 from gossamer.cli.options import help_rows
-from gossamer.cli.suggestions import STARTING
-from gossamer.cli.tools import TOOLS, listed_subcommands, subcommands_of
+from gossamer.cli.suggestions import STARTING, similar
+from gossamer.cli.tools import COMMANDS, TOOLS, listed_subcommands, subcommands_of
 from gossamer.ops.common.command_records import records
 from gossamer.ops.shell.command_help import syntax
 
@@ -50,6 +50,17 @@ def search_page(words: Sequence[str], nearest: Page | None) -> Page | None:
     if not any(section.has_content for section in sections):
         return None
     return Page(f"gossamer help {wanted}", f"what the help has on {wanted}", "", sections)
+
+
+def nothing_found(words: Sequence[str]) -> str:
+    """The error of a search without a result. It repeats only plain words, because others may contain a password."""
+    manual = "`gossamer --help` lists the topics, and the manual (docs/index.md) has more"
+    if not all(re.fullmatch(r"\w[\w-]*", word) for word in words):
+        return f"nothing was found; {manual}"
+    alone = [word for word in words if search_page([word], None)]
+    known = [*COMMANDS, *TOPICS, *ALIASES, *descriptions()]
+    meant = alone[0] if alone else similar(words[0], known)
+    return f"nothing on '{' '.join(words)}'; " + (f"did you mean 'help {meant}'?" if meant else manual)
 
 
 def other_commands(word: str) -> list[str]:

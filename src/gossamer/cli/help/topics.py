@@ -36,7 +36,7 @@ ALIASES: Final = {
     **dict.fromkeys(("latency", "slowlog"), "slow"),
     **dict.fromkeys(("s3", "sftp"), "stores"),
     "group": "groups",
-    "pytest": "testing",
+    **dict.fromkeys(("pytest", "fakeredis"), "testing"),
 }
 # The topics that the help of a tool, or of one of its subcommands, points to.
 RELATED: Final = {
