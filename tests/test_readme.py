@@ -5,11 +5,13 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-from statistics import geometric_mean
+from statistics import geometric_mean, median
 
 import pytest
 
 from bench.footprint import beside_better_peer
+from campaigns import record
+from campaigns.catalog import PROOF
 from gossamer import __version__
 from support.released_sources import RELEASED_COMMITS
 from support.servers import ServerProcess, server_environment
@@ -19,7 +21,7 @@ pytestmark = pytest.mark.sources
 ROOT = Path(__file__).resolve().parent.parent
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 CLIENT, TEST = re.findall(r"(?ms)^```python\n(.*?)^```$", README)
-FILES = ("production-1", "production-16", "footprint", "group", "misses-traces")
+FILES = ("production-1", "production-16", "further", "footprint", "group", "misses-traces")
 
 
 def rows_of(name):
@@ -54,24 +56,36 @@ def expected_table():
     writes = [group_row("confirmed SET", name)["result"].split()[0] for name in ("Redis", "etcd")]
     failover = group_row("failover after kill -9", "etcd")
     ours, etcd = (failover[column].partition(" (")[0] for column in ("group", "its figure"))
-    *traces, means = rows_of("misses-traces")
-    saved = [
-        1 - float(cell.split()[0]) for name, cell in means.items() if name.startswith(("equal", "mixed"))
+    *traces, _ = rows_of("misses-traces")
+    misses = [
+        float(cell.split()[0])
+        for row in traces
+        for name, cell in row.items()
+        if name.startswith(("equal", "mixed"))
     ]
+    further = [float(row["ratio"]) for row in rows_of("further")]
+    etcd_release = re.search(r"etcd \d+\.\d+", failover["measured with"])[0]
     memory = beside_better_peer([row["bytes per key"] for row in rows_of("footprint")])
     return [
         ("Requests per CPU second, without pipelining", speed(1)),
         ("The same with 16 commands per pipeline", speed(16)),
-        ("Memory per key (lower is better)", mean_and_range(geometric_mean(memory), memory, "data sets")),
+        (
+            "The same for less common ones, such as new scripts",
+            mean_and_range(geometric_mean(further), further, "workloads"),
+        ),
+        (
+            "Memory per key (lower is better)",
+            f"{mean_and_range(geometric_mean(memory), memory, 'data sets')}; the median is {median(memory):.2f}x",
+        ),
         (
             "Acknowledged writes per second in a [group of three](docs/guides/high-availability.md)",
-            f"**{writes[0]}** those of Redis with `WAITAOF`, and {writes[1]} those of etcd",
+            f"**{writes[0]}** those of Redis with `WAITAOF`, and {writes[1]} those of {etcd_release}",
         ),
         ("Failover of that group after a crash", f"**{ours}**; etcd needs {etcd}"),
         (
-            "Cache misses with its [own eviction policy](docs/guides/memory.md#choose-what-happens-at-the-limit)",
-            f"{min(saved):.0%} to {max(saved):.0%} fewer, "
-            f"but on the {len(traces)} traces with which the policy was developed",
+            "Cache misses with its [own eviction policy](docs/guides/memory.md#choose-what-happens-at-the-limit) "
+            "(lower is better)",
+            f"{mean_and_range(geometric_mean(misses), misses, 'cases')}, but on the traces with which it was developed",
         ),
     ]
 
@@ -85,8 +99,15 @@ def test_the_table_has_the_figures_of_the_csv_files():
 def test_the_figures_were_measured_as_the_readme_says(name):
     (measured_with,) = {row["measured with"] for row in rows_of(name)}
     release = re.search(r"Gossamer (\S+) \(compiled.*Redis 8\.8\..*, 2 cores", measured_with)[1]
-    assert release in (__version__, next(iter(RELEASED_COMMITS))), "measure it again"
+    assert release == (__version__ if name == "group" else next(iter(RELEASED_COMMITS)))
     assert name == "group" or "Valkey 9.1." in measured_with
+
+
+def test_the_readme_admits_an_incomplete_proof():
+    passed = {name for name, row in record.read().items() if row.result == record.PASSED}
+    assert (
+        passed == set(PROOF) or "**This release has not yet passed all its [long fault campaigns]" in README
+    )
 
 
 @pytest.mark.processes

@@ -245,7 +245,7 @@ FAILOVER: Final = {
         {"histories": "sim.sentinel.campaign", "burst": "sim.sentinel.burst"},
         small=["histories --seeds 2 --sound-only --first {seed}", "burst --primaries 4 --dead 2 --seeds 1"],
         full=["histories --seeds 5000 --first {seed}", "burst --primaries 1000 --dead 200"],
-        size="5,000 histories, the mutants, and 200 of 1,000 primaries failing at once",
+        size="5,000 histories, the mutants, and 200 simultaneous failures among 1,000 primaries",
         minutes=15,
     ),
     "partitions": Campaign(
@@ -491,7 +491,7 @@ SUITES: Final = {
         only(f"{SUITE} GOSSAMER_TEST_REALISTIC=1"),
         small=[],  # the rest of CI
         full=[*TIER_SLICES, "TIER=interpreted MODE=interpreted SEED={seed}"],
-        size="all four tiers",
+        size="the whole suite",
         minutes=30,
     ),
     "test-interpreted": Campaign(
@@ -499,7 +499,7 @@ SUITES: Final = {
         only("make test-interpreted"),
         small=[],
         full=TIER_SLICES,
-        size="every case of three tiers",
+        size="every test that needs neither",
         minutes=20,
     ),
     "asan": Campaign(
