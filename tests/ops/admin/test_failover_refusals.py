@@ -53,6 +53,25 @@ def test_an_unreachable_successor_is_not_listed_as_a_choice():
         assert run.status == 1 and "allowed" in reason and choices.strip() == str(allowed), run
 
 
+@pytest.mark.parametrize("is_successor", [False, True])
+def test_a_handover_is_refused_whichever_replica_has_the_only_good_copy(is_successor):
+    with KitWorld() as world:
+        primary, holder, emptied = Replicated(world, 2, safe_start_guard="no").servers
+        primary.value("MSET", *range(200))
+        for server in (primary, holder, emptied):  # the primary forgets this user at its restart
+            server.value("ACL", "SETUSER", "sync", "on", ">secret", "+@all")
+        world.sleep(1)
+        holder.value("CONFIG", "SET", "masterauth", "secret", "masteruser", "sync")
+        primary.kill()
+        (primary.directory / "dump.rdb").unlink(missing_ok=True)
+        primary.start()
+        primary.value("SET", "new", 1)
+        assert world.until(lambda: emptied.value("DBSIZE") == 1)
+        run = world.run(f"failover {primary},{holder} --to {holder if is_successor else emptied} --yes")
+        assert holder.value("DBSIZE") == 100 and primary.info()["role"] == "master"
+        assert run.status == 1 and f"would replace the data of {holder}" in run.text, run
+
+
 def planned(world, line):
     return world.succeed(f"{line} --dry-run --json").json()["plan"]
 

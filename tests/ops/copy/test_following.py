@@ -102,6 +102,27 @@ def test_a_forwarded_flush_starts_no_comparison(world, source, is_cluster):
     assert not any("comparing" in line for line in running.lines)
 
 
+@pytest.mark.parametrize("change", ["FLUSHALL", "FLUSHDB", "DEL copied", "RENAME copied other"])
+def test_a_key_that_is_read_ahead_of_the_stream_survives_an_earlier_deletion(world, source, target, change):
+    """The value is read after the deletion and the next write, but reaches the target before them."""
+
+    def replace_before_the_read(sock, request):
+        if sock.server is source.server and b"DUMP" in request:
+            world.before_request.remove(replace_before_the_read)
+            for line in (change, "RPUSH copied new"):
+                source.server.value(*line.split())
+
+    do(source, "RPUSH copied old")
+    with copying(source.port, target.port) as running:
+        world.before_request.append(replace_before_the_read)
+        running.copy.applier.mark_stale([(0, b"copied")])
+        eventually(lambda: replace_before_the_read not in world.before_request)
+        do(source, "SET last 1")
+        eventually(lambda: do(target, "EXISTS last"))
+        world.sleep(2)
+        assert do(target, "LRANGE copied 0 -1") == [b"new"]
+
+
 def test_a_comparison_leaves_out_only_the_keys_that_the_copy_overwrites_meanwhile(
     source, target, monkeypatch
 ):

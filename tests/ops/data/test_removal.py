@@ -119,10 +119,14 @@ def test_a_shard_is_recognized_if_its_files_are_named_after_the_port(nodes, tmp_
     assert data(*nodes) == before
 
 
-def test_a_cluster_does_not_cover_the_other_databases_of_a_server(redis_pair, nodes):
-    do(redis_pair[0], "SET gone 1", "SELECT 5", "SET mine 1")
-    succeeds("restore", nodes[0], redis_pair[0], "--exact")
-    assert data(redis_pair[0]).keys() == {*data(*nodes), (5, b"mine")}
+def test_a_cluster_does_not_cover_the_other_databases_of_a_server_or_a_file(redis_pair, nodes, tmp_path):
+    server = redis_pair[0]
+    do(server, "SET gone 1", "SELECT 5", "SET mine 1")
+    succeeds("restore", server, path := tmp_path / "a.rdb")
+    for target in (server, path):
+        succeeds("restore", nodes[0], target, "--exact")
+    assert data(server).keys() == {*data(*nodes), (5, b"mine")}
+    succeeds("compare", path, server)
 
 
 def test_a_file_is_guarded_like_a_server(redis_pair, saved, tmp_path):

@@ -10,6 +10,7 @@ import pytest
 
 from gossamer.base.crc16 import key_slot
 from gossamer.cli.main import main
+from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.ops.files.rdb_files import TARGETS
 from rdb.content import DATA, DUMPS, collect
 from support.servers import ServerAbsent, ServerProcess
@@ -90,6 +91,23 @@ def test_a_duplicate_key_is_rejected_or_resolved(tmp_path, capfd):
     assert plain(made) == plain(first) | plain(second)
     assert run(capfd, "merge", "--duplicates", "first", "--force", second, first, made)[0] == 0
     assert plain(made) == plain(first) | plain(second)
+
+
+@pytest.mark.parametrize(("choice", "winners"), [("first", "aabc"), ("last", "cbcc")])
+def test_a_merge_takes_each_key_from_the_first_or_last_snapshot_that_has_it(choice, winners, tmp_path, capfd):
+    holders = {b"everywhere": "abc", b"early": "ab", b"late": "bc", b"once": "c"}
+
+    def snapshot(name, values):
+        with SnapshotFile(str(tmp_path / name), TARGETS["redis-7.0"], False) as file:
+            file.writer.select(0)
+            for key, value in values.items():
+                file.writer.key(key, value.encode(), -1, -1, -1)
+            file.finish()
+        return tmp_path / name
+
+    sources = [snapshot(name, {key: name for key in holders if name in holders[key]}) for name in "abc"]
+    assert run(capfd, "merge", "--duplicates", choice, *sources, tmp_path / "made.rdb")[0] == 0
+    assert plain(tmp_path / "made.rdb") == plain(snapshot("wanted", dict(zip(holders, winners, strict=True))))
 
 
 def test_no_file_is_overwritten_unless_requested_or_left_incomplete(tmp_path, capfd):

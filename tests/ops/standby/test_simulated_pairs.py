@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from gossamer.ops.copy.mirror import Mirror
 from ops.copy.simulated import Node
 from sim.tools import histories, sites
 from sim.tools.kit import KitWorld
@@ -95,6 +96,25 @@ def test_each_form_of_a_flush_empties_the_same_databases_on_both_sites(pair):
             pair.world.sleep(0.3)
             assert holders(b) == holders(a), (command, option, database)
     assert becomes_healthy(pair)
+
+
+@pytest.mark.parametrize("failed_rounds", [0, 1, 2])
+def test_a_switchover_stops_the_writes_until_no_key_is_stale_and_no_longer(pair, monkeypatch, failed_rounds):
+    synchronize, rounds = Mirror.synchronize, []
+
+    def synchronize_and_lose_a_key(mirror, discovers=True):
+        synchronize(mirror, discovers)
+        if mirror.job.is_switching and not accepts_writes(pair.a):
+            rounds.append(mirror)
+            if len(rounds) <= failed_rounds:
+                do(Node(pair.b.servers[0]), "REPLCONF WRITE-PROTECTION ADMIT", "DEL key")
+                mirror.applier.mark_stale([(0, b"key")])
+
+    pair.a.call("SET", "key", "value")
+    monkeypatch.setattr(Mirror, "synchronize", synchronize_and_lose_a_key)
+    pair.world.succeed(f"standby switchover {pair.both}")
+    assert pair.b.call("GET", "key") == b"value"
+    assert len(rounds) == failed_rounds + 1
 
 
 def test_a_promotion_of_a_full_standby_names_the_right_that_it_lacks(pair):
