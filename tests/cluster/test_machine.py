@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base.compat import REDIS_70
-from gossamer.cluster import gossip, membership, roles
+from gossamer.cluster import gossip, membership, roles, voting
 from gossamer.cluster.replies import shards_of
-from gossamer.cluster.wire import PONG
+from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK, PONG
 from sim.cluster.run import Run
 from sim.cluster.simulator import BUS_PORT, PORT, SLOTS, Observer, Process, Simulator
 
@@ -170,6 +170,36 @@ def test_cluster_forget_propagates_since_redis_7_2(simulator: Simulator, is_redi
 
 def test_a_node_tries_to_save_an_epoch_before_it_sends_it() -> None:
     assert Run(4451).violations == []
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("second", ["handover", "failover"])
+@pytest.mark.parametrize("first", ["handover", "failover"])
+def test_an_epoch_gets_one_vote_whether_for_a_handover_or_a_failover(
+    simulator: Simulator, first: str, second: str, restarts: bool
+) -> None:
+    voter = simulator.processes[0]
+
+    def gets_vote(purpose: str, shard: int, epoch: int) -> bool:
+        core = voter.machine.core
+        candidate = simulator.processes[shard if purpose == "handover" else shard + 3]
+        node = simulator.node_of(candidate, voter)
+        core.state.current_epoch = epoch  # as any packet of the candidate does
+        if purpose == "handover":
+            return voting.grant_epoch(core, node, epoch)
+        request = candidate.machine.core.new_message(AUTH_REQUEST)
+        request.current_epoch = epoch
+        request.message_flags |= FORCE_ACK
+        voting.on_request(core, request, node)
+        return node.primary.voted_for == node.node_id and core.save_now()
+
+    epoch = voter.state.current_epoch + 1
+    assert gets_vote(first, 1, epoch)
+    if restarts:
+        voter.crash()
+        voter.start()
+    assert not gets_vote(second, 2, epoch)
+    assert gets_vote(second, 2, epoch + 1)
 
 
 def test_a_new_node_that_gets_slots_has_no_rejoin_delay() -> None:

@@ -9,7 +9,7 @@ from gossamer.commands.table import Command
 from gossamer.datatypes.stream_ids import make_id
 from gossamer.datatypes.stream_radix import radix_nodes
 from support.in_process.caller import Caller
-from support.in_process.engines import new_engine
+from support.in_process.engines import new_client, new_engine
 
 GROUPS = (
     streams.COMMANDS,
@@ -171,6 +171,26 @@ def test_since_72_a_consumer_that_finds_nothing_is_created_all_the_same(compat: 
     server.line("XREADGROUP GROUP g c STREAMS s >")
     consumers = server.line("XINFO CONSUMERS s g")
     assert isinstance(consumers, list) and len(consumers) == created
+
+
+@pytest.mark.parametrize("removed", ["first", "second", "third"])
+def test_a_copy_keeps_the_owners_of_pending_entries_after_a_consumer_was_removed(removed: str) -> None:
+    client = new_client()
+
+    def answers(key: str, *lines: str) -> list[bytes]:
+        return [client.raw(*line.replace("$", key).split()) for line in lines]
+
+    answers("s", *(f"XADD $ {number}-1 f v" for number in range(1, 6)), "XGROUP CREATE $ g 0")
+    for consumer in ("first", "second", "third"):
+        answers("s", f"XREADGROUP GROUP g {consumer} COUNT 1 STREAMS $ >")
+    assert answers("s", f"XGROUP DELCONSUMER $ g {removed}", "COPY $ copy") == [b":1\r\n"] * 2
+    for change in ("XLEN $", "XREADGROUP GROUP g new COUNT 1 STREAMS $ >", "XACK $ g 1-1 2-1 3-1"):
+        for key in ("s", "copy"):
+            assert not answers(key, change)[0].startswith(b"-")
+        assert client.raw("XPENDING", "copy", "g", "-", "+", 9) == client.raw(
+            "XPENDING", "s", "g", "-", "+", 9
+        )
+        assert client.raw("DUMP", "copy") == client.raw("DUMP", "s")
 
 
 def test_blocking_on_dollar_waits_for_ids_after_the_last() -> None:

@@ -133,6 +133,22 @@ def test_the_selected_database_outlasts_each_way_of_continuing_a_stream(nodes: N
     assert primary.info("stats")["sync_full"] == "1"
 
 
+def test_a_primary_that_is_promoted_again_selects_its_database_again(nodes: Nodes) -> None:
+    """Meanwhile, the other primary has selected another database in the same stream."""
+    no_pings = "--repl-ping-replica-period", "3600"  # one between the role changes would force a full sync
+    first, second = nodes.start("gossamer", *no_pings), nodes.start("gossamer", *no_pings)
+    second.follow(first)
+    second.value("SELECT", 3)
+    first.value("INCR", "counter")
+    agree(first, second)
+    for primary, replica in ((second, first), (first, second)):
+        primary.value("REPLICAOF", "NO", "ONE")
+        replica.follow(primary)
+        primary.value("INCR", "counter")
+        agree(primary, replica)
+    assert [each.info("stats")["sync_full"] for each in (first, second)] == ["1", "0"]
+
+
 @pytest.mark.sample(2)
 @pytest.mark.parametrize("middle", PRIMARIES)
 def test_a_chain_has_one_history_and_survives_promotion(nodes: Nodes, middle: str) -> None:

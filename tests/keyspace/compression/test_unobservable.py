@@ -106,6 +106,29 @@ def test_random_commands_while_values_wait_and_the_settings_change(seed):
     assert most_compressed > 5
 
 
+@pytest.mark.parametrize("reads", [1, 3], ids=["read once", "cached"])
+@pytest.mark.parametrize(
+    "writes",
+    [
+        [("SET", "key", order(3))],
+        [("APPEND", "key", "more")],
+        [("DEL", "key"), ("SET", "key", order(3))],
+        [("RENAME", "other", "key")],
+        [("COPY", "other", "key", "REPLACE")],
+        [("FLUSHDB",), ("SET", "key", order(3))],
+        [("SWAPDB", 0, 1), ("SET", "key", order(3))],
+    ],
+    ids=lambda writes: writes[0][0],
+)
+def test_a_read_right_after_a_write_never_returns_the_copy_of_an_earlier_read(writes, reads):
+    twins = Twins(debug_compress_at_once="yes")
+    twins.call("MSET", "key", order(1), "other", order(2))
+    for words in [("GET", "key")] * reads + writes:
+        twins.call(*words)
+    assert twins.ours.is_compressed("key")
+    twins.read("key")
+
+
 def test_compressing_and_expanding_a_watched_key_does_not_abort_the_transaction():
     server = Compressing()
     server.do("SET", "key", order(1))
