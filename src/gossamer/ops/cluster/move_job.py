@@ -16,7 +16,13 @@ from functools import partial
 from gossamer.ops.cluster.key_mover import RETRY_FOR_S, RETRY_S, KeyMover, is_transient
 from gossamer.ops.cluster.move_checks import may_have_deleted, product_of
 from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, losses, position_of, run_id_of
-from gossamer.ops.cluster.old_snapshots import await_restarted, has_old_history, has_old_keys, shutdown_run_id
+from gossamer.ops.cluster.old_snapshots import (
+    await_restarted,
+    has_final_snapshot,
+    has_old_history,
+    has_old_keys,
+    shutdown_run_id,
+)
 from gossamer.ops.cluster.open_slot_risks import (
     inherits_open_slots,
     restart_risk,
@@ -24,6 +30,7 @@ from gossamer.ops.cluster.open_slot_risks import (
     source_failover_risk,
     source_failovers,
     target_failovers,
+    was_elected_after_claims,
 )
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
@@ -264,6 +271,7 @@ class MoveJob:
         view, baseline, slots = self.view, self.baseline, self.slots()
         for member in filter(baseline.has_reloaded, view.primaries()):
             run_id = run_id_of(member)
+            baseline.found_migrating.setdefault(run_id, sorted(member.me.migrating))
             is_old, exposed = baseline.restarts.get(run_id) or (
                 has_old_keys(view, member, baseline, slots),
                 sorted(member.slots().union(member.me.importing) & slots),
@@ -297,16 +305,19 @@ class MoveJob:
         The mover checks the source's role before it assigns the slots, but that request may be delayed.
         """
         view, baseline = self.view, self.baseline
-        if not self.is_by_key or baseline.positions:
+        if baseline.positions:
             return
         sources = {move.source for move in self.moves} or set(map(baseline.first_primary, self.mover.senders))
-        candidates = [
+        candidates = [  # also before the first key has moved, so that an earlier election does not count later
             member
             for member in view.members
             if baseline.first_primary(member.node_id) in sources and baseline.has_sought_votes(member)
             if not inherits_open_slots(member)
+            if not was_elected_after_claims(view, member, self.mover.late_slots, baseline)
         ]
-        if not candidates or not self.mover.late_slots or 0 < len(self.moves) == len(self.remaining()):
+        if not (self.is_by_key and candidates and self.mover.late_slots) or 0 < len(self.moves) == len(
+            self.remaining()
+        ):
             return
         is_mid_batch = any(each.counts(sorted(each.me.importing)) for each in view.primaries())
         if not is_mid_batch and (baseline.may_have_new_keys(view) or may_have_deleted(candidates[0])):
@@ -316,28 +327,40 @@ class MoveJob:
                 "those that were open then, they are undone."
             )
 
+    def given_by(self, source: Member) -> set[int]:
+        first = self.baseline.first_primary(source.node_id)
+        return {move.slot for move in self.moves if move.source == first}
+
+    def may_lack_moved_keys(self, target: Member) -> bool:
+        """The snapshot of its shutdown has them, even if the next process has crashed."""
+        view, baseline = self.view, self.baseline
+        if not baseline.has_reverted(view, target):
+            return False
+        is_old, _ = baseline.restart_of(target)
+        return is_old or not has_final_snapshot(view, target, baseline)
+
     def outdated_copies(self) -> Iterator[tuple[Member, Member, list[int]]]:
         """Each source that has loaded an old snapshot, with a target and the moved slots of which it has keys again."""
         view, baseline = self.view, self.baseline
         for source in [member for member in view.primaries() if baseline.has_reverted(view, member)]:
-            given = {
-                move.slot for move in self.moves if move.source == baseline.first_primary(source.node_id)
-            }
             for owner in view.primaries():
-                if owner is not source and not baseline.has_reverted(view, owner):
-                    complete = owner.slots().intersection(given).difference(owner.me.migrating)
+                if owner is not source and not self.may_lack_moved_keys(owner):
+                    complete = (owner.slots() & self.given_by(source)).difference(owner.me.migrating)
                     if slots := sorted(source.counts(sorted(complete))):
                         yield source, owner, slots
 
     def handle_old_snapshots(self) -> None:
+        """After `record_restarts`. If a target may lack moved keys, it gets the source's old copies of them later."""
+        view, baseline = self.view, self.baseline
         for outdated in self.outdated_copies():
             self.drop_copies(*outdated)
-        slots = self.slots()
-        for source in self.view.primaries():
-            served = slots.intersection(source.me.migrating)
-            if served and self.baseline.has_reverted(self.view, source):
-                is_old, _ = self.baseline.restart_of(source)
-                self.mover.report_risks([restart_risk(source, served, is_old)])
+        for source in [member for member in view.primaries() if baseline.has_reverted(view, member)]:
+            found_open = baseline.found_migrating.get(run_id_of(source), source.me.migrating)
+            slots = self.slots().intersection(source.me.migrating, found_open)
+            slots.update(source.counts(sorted(self.given_by(source) - source.slots())))
+            if slots:
+                is_old, _ = baseline.restart_of(source)
+                self.mover.report_risks([restart_risk(source, slots, is_old)])
 
     # -- runs -----------------------------------------------------------------------------------------------
 
@@ -414,13 +437,14 @@ class MoveJob:
                     "\n[ERR] All keys have moved, but some may be missing or outdated (see above)."
                     f"{self.restore_advice()}\nFinally, run the same command again, which moves no further slot."
                 )
+            senders = mover.exposed_senders(self.baseline.shards)
             if mover.incomplete_slots:
                 self.session.print_error(
                     "*** The source is not saved, in case the target has crashed. If it has not, run BGSAVE on the "
                     f"source, and restore nothing.{self.restore_advice()}"
                 )
             else:
-                mover.save_senders(self.baseline.shards)
+                mover.save_senders(senders)
         self.journal.end()
 
     def restore_advice(self) -> str:

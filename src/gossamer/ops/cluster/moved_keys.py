@@ -48,6 +48,8 @@ class Baseline:
     migrations: dict[str, int | None] = field(default_factory=dict)  # by primary: its calls of MIGRATE
     # By the run ID of a target that was sent keys: the process whose final snapshot it had loaded, or "".
     started_from: dict[str, str] = field(default_factory=dict)
+    # By the run ID of a restarted primary: the slots that it was giving away when it was first seen.
+    found_migrating: dict[str, list[int]] = field(default_factory=dict)
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -230,6 +232,7 @@ def baseline_from_journal(content: object) -> Baseline:
                 {key: list(slots) for key, slots in dict(content.get("received", ())).items()},
                 dict(content.get("migrations", ())),
                 dict(content.get("started_from", ())),
+                {key: list(slots) for key, slots in dict(content.get("found_migrating", ())).items()},
             )
     return Baseline()
 
@@ -240,6 +243,7 @@ class Risk(NamedTuple):
     text: str
     slots: Collection[int]  # those that may lack keys which the source's snapshot has
     has_evidence: bool = True
+    reloaded_slots: Collection[int] = ()  # those whose keys a restart has loaded from a snapshot
 
 
 def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_key: bool) -> Iterator[Risk]:

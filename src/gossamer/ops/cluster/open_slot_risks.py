@@ -27,6 +27,29 @@ def has_missed_opening(member: Member) -> bool:
     return has_never_run(member, "cluster|setslot")
 
 
+def was_elected_after_claims(
+    view: ClusterView, heir: Member, slots: Collection[int], baseline: Baseline
+) -> bool:
+    """Whether the first successor of a source has given these slots up before its election, and so never served them.
+
+    Otherwise it would have claimed them with the epoch of that election, and lost them only to a higher one. This holds
+    only while no command has given it another epoch.
+    """
+    history, _ = baseline.first_positions.get(baseline.first_primary(heir.node_id), ("", 0))
+    owners = view.owners()
+    return (
+        heir.is_primary
+        and baseline.is_same_process(heir)
+        and status_of(heir, "replication").promoted_from == history
+        and has_missed_opening(heir)
+        and has_never_run(heir, "cluster|bumpepoch")
+        and all(
+            slot in owners and all(owner.me.config_epoch < heir.me.config_epoch for owner in owners[slot])
+            for slot in slots
+        )
+    )
+
+
 def may_have_imported(target: Member) -> bool:
     """Whether MIGRATE or a redirected client may have reached it."""
     is_unused = has_never_run(target, "restore-asking") and has_never_run(target, "asking")
@@ -70,7 +93,7 @@ def restart_risk(member: Member, slots: Collection[int], has_evidence: bool) -> 
         f"{'They' if has_evidence else f'{IF_CLEAN} Otherwise they'} may have lost keys or have old values, and "
         "deleted keys may be back."
     )
-    return Risk(text, set(slots).difference(member.me.migrating), has_evidence)
+    return Risk(text, set(slots).difference(member.me.migrating), has_evidence, slots)
 
 
 def source_failovers(view: ClusterView, slots: Collection[int], baseline: Baseline) -> Iterator[Risk]:

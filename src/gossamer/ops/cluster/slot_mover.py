@@ -104,6 +104,7 @@ class Mover:
         self.is_resuming = False  # a key-by-key move, whose slots failovers may have closed on both sides
         self.has_damage = False  # it has reported that keys may be wrong
         self.incomplete_slots: set[int] = set()  # it has reported that these may lack moved keys
+        self.reloaded_slots: set[int] = set()  # it has reported that an old snapshot has keys of these
         # Slots that a successor of their source may have served until the target's claim reached it.
         self.late_slots: set[int] = set()
         self.silent_replicas: set[str] = set()
@@ -187,8 +188,11 @@ class Mover:
                 f"\n[ERR] No replica of {target} has the moved keys, so a failover would lose them{RESUME}"
             )
 
-    def save_senders(self, shards: Mapping[str, Sequence[str]]) -> None:
-        """After `settle`. A Gossamer node with slots and a replica needs no snapshot: it does not go back to one."""
+    def exposed_senders(self, shards: Mapping[str, Sequence[str]]) -> list[Member]:
+        """The sources whose snapshots could bring old copies back. Reports those that do not answer, or raises Stop.
+
+        A Gossamer node with slots and a replica needs no snapshot: it does not go back to one.
+        """
         for node_id in sorted(self.senders):
             node = self.view.entry_of(node_id)
             if node and node.role == "primary" and self.view.find(node_id) is None:
@@ -196,16 +200,19 @@ class Mover:
                     f"*** {node.address} does not answer, and its files may be from before the move. If it returns "
                     "with keys of the moved slots, those are old copies."
                 )
-        exposed = [
+        return [
             source
             for source in self.primaries_of(self.senders - self.receivers, shards)
             if source.node_id not in self.receivers
             and not (source.is_gossamer() and source.me.slots and self.view.replicas_of(source.node_id))
         ]
+
+    def save_senders(self, senders: Sequence[Member]) -> None:
+        """After `settle`."""
         if self.are_receivers_saved:  # otherwise the old snapshots are the only ones with these keys
             save_each(
                 self.session,
-                exposed,
+                senders,
                 "bring old copies of the moved keys back",
                 self.migration.timeout_ms / 1000,
             )
@@ -249,11 +256,18 @@ class Mover:
             self.incomplete_slots.update(risk.slots)
             if risk.has_evidence:
                 self.report_damage(risk.text)
+                self.reloaded_slots.update(risk.reloaded_slots)
             else:
                 self.session.print_error(f"*** {risk.text}")
 
     def report_hidden(self, counts: Mapping[int, int], owner: Member) -> None:
-        """For keys on a node to which their owner sent no client, as after a failover of a move's source."""
+        """For keys on a node to which their owner sent no client, as after a failover of a move's source.
+
+        The keys of an old snapshot were not hidden, and the report of that restart has named their consequences.
+        """
+        counts = {slot: count for slot, count in counts.items() if slot not in self.reloaded_slots}
+        if not counts:
+            return
         text = (
             f"{number_of(sum(counts.values()), 'key')} of slots {ranges_text(counts)} "
             f"{'was' if sum(counts.values()) == 1 else 'were'} hidden from clients. "
