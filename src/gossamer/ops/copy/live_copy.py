@@ -95,9 +95,10 @@ class LiveCopy(CopyJob):
             def router(system: Target) -> SystemRouter:
                 return resources.enter_context(SystemRouter(system))
 
-            self.reading, self.writing = router(self.source), router(self.target)
+            self.reading = router(self.source)
             marker = self.marker = CopyMarker(router(self.target), self.scope.in_target(), self.source)
             resources.enter_context(tracker_of(self.target).recognizing_data(marker.own_key))
+            self.writing = router(self.target)
             if not self.options.dry_run:
                 self.writing.settle()
                 marker.router.adopt_latest()

@@ -148,15 +148,12 @@ class SourceGuard:
             with closing(self.job.compare()) as comparison:
                 for name, _ in endangered(comparison, set(range(SLOTS))):
                     changed.add(Loss("keys of the target would be deleted or overwritten"), label(*name))
-            self.refuse_unrecognized(changed)
+            if changed.counts:
+                raise self.refusal(
+                    f"the {unrecognized} has restarted since the interrupted copy, or is another system: "
+                    + "; ".join(loss_lines(changed))
+                )
         self.unrecognized = ""
-
-    def refuse_unrecognized(self, changed: Losses) -> None:
-        if self.unrecognized and changed.counts:
-            raise self.refusal(
-                f"the {self.unrecognized} has restarted since the interrupted copy, or is another system: "
-                + "; ".join(loss_lines(changed))
-            )
 
     def remember_refusal(self, copied: ShardPosition) -> None:
         copied.is_refused = True
@@ -182,7 +179,8 @@ class SourceGuard:
                 raise self.refusal(f"{address} has lost data in a restart: {keys}")
             if copied.is_refused:
                 raise self.refusal(f"{address} has lost data earlier: {keys}")
-            self.refuse_unrecognized(changed)
+            if self.unrecognized:  # `check_restart` refuses, and does not record that as a loss of the source
+                return
             text = f"warning: {address} has a new replication history, and may have lost writes: {keys}"
             if not is_dry_run():
                 path = self.save(name for name, _ in endangered(comparison, slots))

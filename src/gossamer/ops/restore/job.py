@@ -67,19 +67,24 @@ def restore(
     with ExitStack() as resources:
 
         @cache
-        def router() -> SystemRouter:
-            """Connects when first needed: a missing backup may end the job without the target."""
+        def marker_key() -> MarkerKey:
+            """Connects when first needed: a missing backup may end the job without the target.
+
+            From the first discovery on, a new process that has keys but not this run's marker is another server.
+            """
             assert not isinstance(destination, str)
-            opened = resources.enter_context(SystemRouter(destination))
+            router = resources.enter_context(SystemRouter(destination))
+            key = MarkerKey(router, options.marker_db(), print_line)
+            resources.enter_context(tracker_of(router.target).recognizing_data(key.own_key))
             if not options.dry_run:
-                opened.settle()
-            return opened
+                router.settle()
+            return key
 
         choice = options
         if options.is_exact:  # it needs the whole source, and leaves nothing of an earlier run
             choice = replace(options, allows_loss=False)
         elif not isinstance(destination, str):
-            choice = replace(options, interrupted=lambda: interrupted_state(router(), options))
+            choice = replace(options, interrupted=lambda: interrupted_state(marker_key().router, options))
         parts = chosen_parts(word, destination, access, choice, progress, print_line)
         if parts is None:
             return None
@@ -88,9 +93,7 @@ def restore(
                 print_line(f"{destination} exists: nothing to do")
                 return None
             return FileRestore(parts, destination, options, progress, print_line).run()
-        key = MarkerKey(router(), options.marker_db(), print_line)
-        resources.enter_context(tracker_of(router().target).recognizing_data(key.own_key))
-        job = ServerJob(word, parts, key, options, progress, print_line)
+        job = ServerJob(word, parts, marker_key(), options, progress, print_line)
         return (
             job.dry_run({} if document is None else document) if options.dry_run else job.run(ServerRestore)
         )
