@@ -224,6 +224,7 @@ def rejoin(old: Site, active: Site, directory: str, print_line: PrintLine) -> Re
     result = save_own_keys(Pair(active, old), directory, print_line)
     old.spread((*COPY_FIELDS, b"heartbeat"))
     if active.read() is not None and active.has_lost_records():  # or the copy would take that for a new loss
+        active.set_admitted(active.is_protected())  # it may have crashed before a switchover opened it
         active.write(replace(active.known_state), COPY_FIELDS)
     old.write(replace(old.known_state, role=STANDBY))
     with suppress(Superseded):  # `run` has begun to copy, and does the same
