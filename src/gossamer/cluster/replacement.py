@@ -38,11 +38,15 @@ def read_heartbeat(core: Core, message: Message, sender: Node) -> bool:
     was_asked: bool = core.is_silent and core.backend.offset_asked_by(sender) > 0
     if was_asked or (is_reported and (myself.slot_count > 0 or len(core.state.importing) > 0)):
         core.successor_id = sender.node_id
-    elif myself.slot_count == 0 and not core.state.importing and message.slots != NO_SLOTS:
+    elif myself.slot_count == 0 and message.slots != NO_SLOTS and not has_imported_keys(core):
         if message.term > myself.term:  # it has taken this empty shard over, and was given slots since
             core.successor_id = sender.node_id
     read_claim(core, sender, message.config_epoch, message.slots)
     return is_reported or core.successor_id == sender.node_id
+
+
+def has_imported_keys(core: Core) -> bool:
+    return any([core.backend.holds_keys(slot) for slot in core.state.importing])
 
 
 def read_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
