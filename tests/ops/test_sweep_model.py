@@ -10,6 +10,7 @@ from sim.tools.model import Model
 from sim.tools.scenario import Scenario
 from sim.tools.scenarios.slots import ReshardWithoutReplicas
 from sim.tools.systems import Replicated, keys_in
+from sim.tools.world import HOST
 
 pytestmark = pytest.mark.slow
 
@@ -86,6 +87,22 @@ def test_an_admission_covers_only_what_it_names(claim, admitted, monkeypatch):
     monkeypatch.setattr(ReshardWithoutReplicas, "keys_per_slot", 6)
     result = play(Case("reshard-no-replicas", ("crash:b0@b0 BGSAVE#1",)))
     assert lost_count(result) == 18 - admitted, result.transcript
+
+
+@pytest.mark.parametrize(("added_ms", "is_wrong"), [(0, False), (10, True)])
+def test_a_ttl_may_grow_only_by_the_time_that_the_target_has_delayed_its_migrate(added_ms, is_wrong):
+    with KitWorld() as world:
+        source, target = Replicated(world, 0), Replicated(world, 0, "t")
+        keys = keys_in([0], 4)
+        model = Model(source, keys, added_limit=0)
+        (server,) = target.servers
+        server.value("CLIENT", "PAUSE", 300, "WRITE")
+        source.servers[0].value("MIGRATE", HOST, server.port, "", 0, 5000, "KEYS", *keys)
+        model.system = target
+        expires_ms = server.value("PEXPIRETIME", keys[2])
+        assert expires_ms >= model.writes[keys[2]][0].expires_ms + 290
+        server.value("PEXPIREAT", keys[2], expires_ms + added_ms)
+        assert model.differences() == ({"wrong TTL": [keys[2]]} if is_wrong else {})
 
 
 def test_a_tool_that_only_repeats_a_request_breaks_a_rule(monkeypatch):

@@ -3,7 +3,7 @@
     all [PATTERN...]             every single fault, and then --count histories with two (the default)
     list [PATTERN...]            the scenarios, with their numbers of steps and single faults
     single [PATTERN...]          every single fault, or --count of each scenario
-    double [PATTERN...]          --count histories with two faults, from --seed on
+    double [PATTERN...]          --count histories that reach two faults, with the seeds after --seed
     mutants [PATTERN...]         remove each fix, and expect a violation
     one SCENARIO [FAULT...]      one history, with its transcript
 
@@ -94,10 +94,9 @@ class Sweep:
         if result.violations:
             kind = re.sub(r"\b[0-9a-f]{40}\b|\d+", "N", " | ".join(text[:110] for text in result.violations))
             self.failures[case.scenario, kind].append(case)
-            if len(self.failures[case.scenario, kind]) == 1:
-                print(f"FAILED {case}: {result.violations[0][:160]}", flush=True)
-                if case.peer:  # a replay may differ
-                    print(result.transcript, flush=True)
+            print(f"FAILED {case}: {result.violations[0][:160]}", flush=True)
+            if case.peer and len(self.failures[case.scenario, kind]) == 1:  # a replay may differ
+                print(result.transcript, flush=True)
 
     def single(self, names, count):
         options, batches = self.options, []
@@ -107,7 +106,8 @@ class Sweep:
             if 0 < count < len(cases):
                 cases = random.Random(options.seed).sample(cases, count)
             batches += [cases[first : first + size] for first in range(0, len(cases), size)]
-        self.run(batches)
+        number, parts = options.part
+        self.run(batches[number - 1 :: parts])
 
     def double(self, names):
         seed = self.options.seed + 1
@@ -118,6 +118,7 @@ class Sweep:
             missing -= self.run(
                 [[two_faults(names[n % len(names)], n, self.options.peer, self.remainders)] for n in seeds]
             )
+        print(f"two faults: seeds {self.options.seed + 1} to {seed - 1}")
 
     def report(self):
         for (name, kind), cases in sorted(self.failures.items()):
@@ -141,6 +142,13 @@ def run_mutants(is_wanted):
     return missed > 0
 
 
+def part(text):
+    number, parts = map(int, text.split("/"))
+    if not 1 <= number <= parts:
+        raise ValueError(text)
+    return number, parts
+
+
 def main():
     if os.environ.get("PYTHONHASHSEED") != "0":
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})
@@ -153,6 +161,9 @@ def main():
     )
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--count", type=int, default=0)
+    parser.add_argument(
+        "--part", type=part, default=(1, 1), help="2/12: the second twelfth of the single faults"
+    )
     parser.add_argument("--only", default="", help="a regular expression that a single fault must match")
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
     parser.add_argument("--logs", nargs="*", default=[], help="with `one`: print the logs of these servers")

@@ -16,6 +16,11 @@ class ClusterScenario(Scenario):
         step = super().step_in(data)
         return "" if "SYNCSLOTS" in step else step  # SYNCSLOTS CAPA only asks
 
+    def follow_advice(self, run):
+        if "wait two node timeouts" in run.text:
+            self.world.sleep(2 * self.world.failure_s)
+        super().follow_advice(run)
+
     def fault_count(self):
         """A restart counts for nothing. After a lag, a second fault can lose what the replica lacks."""
         return sum(fault.kind not in ("delay", "restart") for fault in self.injector.caused)

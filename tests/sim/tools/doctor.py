@@ -64,10 +64,15 @@ class DoctorsOperator(Operator):
                     step["is_alternative"] and condition_of(step) in UNUSUAL
                 ):
                     self.ways += step["is_alternative"]
-                    is_decided = self.gone and condition_of(step) in GIVING_UP
-                    if not step["is_alternative"] or self.ways == self.way or is_decided:
+                    if not step["is_alternative"] or self.ways == self.way or self.is_decided(step):
                         chosen[plan["system"], step["number"]] = step
         return list(chosen.values())
+
+    def is_decided(self, step):
+        """Whether the step gives up only servers that are gone already. One that can restart needs a new choice."""
+        if not self.gone or condition_of(step) not in GIVING_UP:
+            return False
+        return all(self.server_at(address) in self.gone for address in step["condition"]["servers"])
 
     def repair(self):
         """The first plan is made while the faults last. After a step that fails, the doctor runs again."""
@@ -94,6 +99,9 @@ class DoctorsOperator(Operator):
         self.world.note(f"  {step['number']}. {step['text']}{loses}")
         self.step = step
         if step["is_alternative"] and condition_of(step) in GIVING_UP:
+            if self.scenario.injector.down and " quorum force " in step["command"]:
+                for model in self.scenario.models:  # the step names the writes that a survivor lacks
+                    model.allow_loss(REPLICATED, self.world.now())
             self.gone += self.scenario.injector.down
             self.scenario.injector.down.clear()
         if step["is_alternative"] and condition_of(step) in ("data-gone", "replicas-stay-away"):

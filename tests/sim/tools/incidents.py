@@ -101,6 +101,14 @@ class Incidents:
         if kind != SILENCE and server not in self.replicas:
             self.add(kind, server)
 
+    def has_ended_source(self, incident):
+        """Whether a crash or restart has ended a primary from which slots were being imported at that incident."""
+        return any(
+            each.kind in (CRASH, RESTART, TAKEOVER) and f"-<-{server.id}" in incident.open_slots
+            for each in self.all
+            for server in each.shard - incident.shard
+        )
+
     def had_moved(self, key, until_s):
         """Whether a transfer up to that time may have carried the key."""
         name = b"\n%b\r" % key.encode()

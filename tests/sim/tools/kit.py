@@ -5,6 +5,8 @@ Each server is a simulated process, so a fault can come after any iteration of i
 
 import errno
 import math
+import re
+from dataclasses import dataclass
 
 from gossamer.config.config import compat_named
 from gossamer.engine.interfaces import MigrationTargets
@@ -18,8 +20,33 @@ from sim.tools.processes import BlockingSocket
 from sim.tools.scheduler import Process
 from sim.tools.world import CONFIG_FILE, HOST, Server, World
 
+RESTORED_KEY = re.compile(rb"\nRESTORE(?:-ASKING)?\r\n\$\d+\r\n(.*?)\r\n")
+
+
+@dataclass
+class Transit:
+    sent_s: float
+    confirmed_s: float
+
 
 class MigrationSocket(BlockingSocket):
+    """Records how long the target takes to confirm each batch of keys."""
+
+    def __init__(self, world, raw):
+        super().__init__(world.scheduler, raw, None)
+        self.world, self.transit = world, None
+
+    def sendall(self, data):
+        self.transit = Transit(self.world.now(), self.world.now())
+        for key in RESTORED_KEY.findall(data):
+            self.world.transits[key.decode()].append(self.transit)
+        super().sendall(data)
+
+    def recv(self, size):
+        data = super().recv(size)
+        self.transit.confirmed_s = self.world.now()
+        return data
+
     def settimeout(self, timeout_s):
         self.timeout_s = round(timeout_s, 1)  # the server has subtracted some real time
 
@@ -35,7 +62,7 @@ class SimulatedMigrationTargets(MigrationTargets):
         except OSError:
             return None
         raw.owner = self.poller
-        sock = self.kept[port] = MigrationSocket(self.world.scheduler, raw, None)
+        sock = self.kept[port] = MigrationSocket(self.world, raw)
         is_connected = self.world.scheduler.wait(lambda: not raw.is_connecting, timeout_ms / 1000)
         return SocketTarget(sock) if is_connected else None
 

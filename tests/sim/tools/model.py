@@ -201,23 +201,31 @@ class Model:
             elif kind := (
                 self.difference_of_additions(additions[key], value)
                 if key in additions
-                else self.difference_of_value(self.allowed(key), value, ttls[key], period_ms)
+                else self.difference_of_value(key, value, ttls[key], period_ms)
             ):
                 found.setdefault(kind, []).append(key)
         return found
 
-    def difference_of_value(self, allowed, value, ttl_ms, period_ms):
+    def transit_ms(self, key, write):
+        """MIGRATE sends the TTL that is left, as in Redis. So that time does not count until the target has the key."""
+        transits = [each for each in self.world.transits[key] if each.sent_s >= write.at_s]
+        return 1000 * sum(each.confirmed_s - each.sent_s for each in transits)
+
+    def difference_of_value(self, key, value, ttl_ms, period_ms):
         """`lost`, `returned`, `stale`, `wrong TTL` or nothing. The key was read during the period."""
-        first_ms, last_ms = period_ms[0] - 2, period_ms[1] + 2
+        allowed, first_ms, last_ms = self.allowed(key), period_ms[0] - 2, period_ms[1] + 2
         if value is None or ttl_ms == -2:
             return "" if any(each.value is None or each.expires_ms <= last_ms for each in allowed) else "lost"
-        if not (deadlines := [each.expires_ms for each in allowed if each.value == value]):
+        if not (writes := [each for each in allowed if each.value == value]):
             return "stale" if any(each.value for each in allowed) else "returned"
         if ttl_ms == -1:
-            is_right = math.inf in deadlines
+            is_right = any(each.expires_ms == math.inf for each in writes)
         else:
             first_ms -= 1000 * self.world.now() if self.ttls_may_pause else 0
-            is_right = any(first_ms <= deadline - ttl_ms <= last_ms for deadline in deadlines)
+            is_right = any(
+                first_ms - self.transit_ms(key, each) <= each.expires_ms - ttl_ms <= last_ms
+                for each in writes
+            )
         return "" if is_right else "wrong TTL"
 
     def difference_of_additions(self, writes, value):

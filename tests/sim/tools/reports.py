@@ -111,15 +111,24 @@ class Report:
         self.count = int(named["count"]) if "count" in named else math.inf
         self.ranges = [[*map(int, each.split("-"))] for each in named.get("slots", "").split(",") if each]
 
-    def causes(self, incidents):
+    def events(self, incidents):
         """A warning may also follow a clean restart or a handover, which the servers do not tell from a failure."""
         kinds = self.wording.causes if self.is_failure else (*self.wording.causes, RESTART, HANDOVER)
         return [
             each
             for each in incidents.all
             if each.kind in kinds and (self.node is None or self.node in each.shard)
-            if self.wording.is_exposed(each)
         ]
+
+    def causes(self, incidents):
+        return list(filter(self.wording.is_exposed, self.events(incidents)))
+
+    def is_justified(self, incidents):
+        """Anyone can move the keys of an open slot. Only the source's process counts that, so its end hides it."""
+        return bool(self.causes(incidents)) or (
+            self.wording.is_exposed is keys_had_moved
+            and any(incidents.has_ended_source(each) for each in self.events(incidents))
+        )
 
     def names(self, key, model, incidents):
         if self.loser:

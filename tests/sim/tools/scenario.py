@@ -251,7 +251,7 @@ class Scenario:
         """After `check_keys`. Only the kit shows every incident."""
         for report in reports_in(self.world) if self.world.is_simulated else ():
             if report.text not in self.true_reports:
-                if report.causes(self.injector.incidents):
+                if report.is_justified(self.injector.incidents):
                     self.world.note(f"UNDECIDABLE {report.text}")
                 else:
                     self.world.violate("false alarm", report.text)

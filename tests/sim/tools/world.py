@@ -14,6 +14,7 @@ import random
 import re
 import shlex
 import tempfile
+from collections import defaultdict
 from contextlib import ExitStack, chdir, closing, suppress
 from pathlib import Path
 from unittest import mock
@@ -134,6 +135,7 @@ class World(ExitStack):
         self.names = {"localhost": [HOST]}  # DNS
         self.password = ""  # of every server and Sentinel
         self.runs = []
+        self.transits = defaultdict(list)  # by key: its moves with MIGRATE; only the kit sees them
         self.transcript = []
         self.violations = []
         self.digest = hashlib.sha256()  # of the tools' requests and their times

@@ -115,6 +115,7 @@ class RestoreIntoReplacedServer(RestoreIntoLeavingNode):
 
 class CopyIntoReplacedServer(RestoreIntoReplacedServer, CopyIntoLeavingNode):
     name = "departure-single-copy"
+    rounds_of_advice = 4  # for the new address, --replace, --allow-shrink, and a second fault
 
 
 def always(result):

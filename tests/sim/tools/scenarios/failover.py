@@ -105,12 +105,14 @@ class Administration(Scenario):
         if isinstance(self.system, Cluster | Group | Sentinels):
             return self.injector.fault_failover(server)
         old = self.system.primary()
+        run_id = old and old.info("server").get("run_id")
         if old and any(old.call("FAILOVER", "TIMEOUT", 5000, *more) == b"OK" for more in (["REWRITE"], [])):
             self.injector.last_for(6.1)
             self.world.until(lambda: old.info().get("master_failover_state") == "no-failover", 6, 0.05)
             port = old.info().get("master_port") or (saved(old, "replicaof") or "0").split()[-1]
             if primary := self.world.server_at(int(port)):
-                if not old.is_running and self.system.primary() is None:  # it died during the handover
+                has_ended = not old.is_running or old.info("server").get("run_id", run_id) != run_id
+                if has_ended and self.system.primary() is None:  # during the handover
                     primary.call("REPLICAOF", "NO", "ONE")
                 self.announce(primary)
 

@@ -512,8 +512,20 @@ class JoinWithDeparture(Departure, JoinOut):
 
     def build(self):
         super().build()
-        addresses = {Address(HOST, server.port) for server in (self.a2, *self.new)}
-        self.world.enter_context(mock.patch.object(Lookup, "addresses", lambda _: addresses))
+        self.listed = [self.a2, *self.new]
+        self.world.enter_context(
+            mock.patch.object(
+                Lookup, "addresses", lambda _: {Address(HOST, each.port) for each in self.listed}
+            )
+        )
+
+    def recover(self):
+        """If the agent has left a new node out because of that address, the operator corrects DNS."""
+        super().recover()
+        if "not added while DNS also lists another cluster" in self.last.text:
+            self.listed[0] = self.a0
+            self.operate()
+            super().recover()
 
 
 MUTANTS = [
@@ -555,7 +567,7 @@ MUTANTS = [
     ),
     Mutant(
         "drained-primary-keeps-its-snapshot",
-        edit(Mover, "save_senders", "source.me.slots and ", ""),
+        edit(Mover, "exposed_senders", "source.me.slots and ", ""),
         Case("join-in", ("crash:a0@a1 CLUSTER REPLICATE#1",)),
         "unhealthy",
     ),

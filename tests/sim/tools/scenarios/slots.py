@@ -306,6 +306,30 @@ MUTANTS = [
         "false alarm",
     ),
     Mutant(
+        "slots-election-after-an-unconfirmed-claim-is-reported",
+        returning(move_job, "was_elected_after_claims", False),
+        Case("reshard-keys", ("isolate:a1@a0 MIGRATE#1", "kill:a0@b0 CLUSTER SETSLOT NODE#1"), 1179),
+        "false alarm",
+    ),
+    Mutant(
+        "slots-dead-source-is-overlooked",
+        returning(Mover, "exposed_senders", ()),
+        Case(
+            "reshard-batches",
+            ("restart:b0@a0 CLUSTER SETSLOT MIGRATING#2", "kill:a0@a0 CLUSTER SETSLOT NODE#2"),
+        ),
+        "unhealthy",
+    ),
+    Mutant(
+        "slots-old-copies-are-called-hidden",
+        edit(Mover, "report_hidden", "slot not in self.reloaded_slots", "True"),
+        Case(
+            "reshard-no-replicas",
+            ("crash:a0@a0 after CLUSTER SETSLOT NODE#1", "crash:b0@c0 CLUSTER SETSLOT NODE#1"),
+        ),
+        "false alarm",
+    ),
+    Mutant(
         "slots-source-hands-over-its-open-slots",
         edit(ClusterNode, "hand_over", "if state.migrating", "if False"),
         Case("reshard-keys", ("restart:a0@a0 MIGRATE#2",)),
@@ -414,7 +438,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-old-snapshot-counts-as-current",
-        returning(MoveJob, "drop_copies", None),
+        returning(MoveJob, "handle_old_snapshots", None),
         Case("reshard-no-replicas", ("kill:a0@a0 BGSAVE#1",)),
         "returned",
     ),

@@ -3,6 +3,7 @@
 import math
 import re
 from collections import Counter
+from unittest import mock
 
 from gossamer.ops.common.advice import SITE_PASSWORDS
 from gossamer.ops.standby import durability, full_memory, promotion
@@ -15,6 +16,7 @@ from sim.simulation import edit
 from sim.tools import sites
 from sim.tools.faults import RESTART_S, Fault, change_in, is_request
 from sim.tools.histories import Case
+from sim.tools.incidents import HANDOVER
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
@@ -344,6 +346,13 @@ class Sites(Scenario):
             if found := re.search(wrong, run.text[self.advised_from.get(run, 0) :]):
                 self.world.violate("unsafe advice", f"{run.words[1]} advises {found[0]}")
 
+    def new_histories(self, server):
+        """Each clean restart of a server begins one, and so does each planned failover of its shard."""
+        incidents = self.injector.incidents.all
+        return self.restarts[server] + sum(
+            each.kind == HANDOVER and server in each.shard for each in incidents
+        )
+
     def check_alarms(self):
         """A tool may say only of an endangered site that it has lost something. Otherwise `run` never gives up."""
         applications = self.applications
@@ -352,7 +361,7 @@ class Sites(Scenario):
             for line in filter(ALARMS.search, run.text.splitlines()):
                 named = re.search(rf"{HOST}:(\d+)", line)
                 server = named and self.world.server_at(int(named[1]))
-                if self.restarts[server] > 1 and "may have lost writes" in line:
+                if self.new_histories(server) > 1 and "may have lost writes" in line:
                     continue  # a server remembers only one earlier replication history
                 subjects = [self.site_of(server)] if server else self.systems
                 if endangered.isdisjoint(subjects) and not (self.was_full and "has no memory" in line):
@@ -428,6 +437,18 @@ class Switchover(Sites):
     name = "standby-switchover"
     subcommands = ("standby switchover",)
 
+    has_copy_from_b = False  # it has begun, so what B evicts is an ordinary deletion
+
+    def build(self):
+        save_evicted_keys = StandbyCopy.save_evicted_keys
+
+        def begin_copy(copy, before):
+            self.has_copy_from_b |= self.world.server_at(copy.reading.addresses[0].port) in self.b.servers
+            save_evicted_keys(copy, before)
+
+        self.world.enter_context(mock.patch.object(StandbyCopy, "save_evicted_keys", begin_copy))
+        super().build()
+
     def command(self):
         return f"standby switchover {self.both} --to {name_of(self.b)}"
 
@@ -446,7 +467,7 @@ class Switchover(Sites):
         super().fault_evict(server)
 
     def is_source(self, site):
-        return site is self.a or f"{self.a.servers[0]} follows" in self.service.text
+        return site is self.a or self.has_copy_from_b
 
 
 class SwitchoverOfClusters(Switchover):

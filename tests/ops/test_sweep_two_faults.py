@@ -1,0 +1,134 @@
+"""Histories that once broke a rule of the tools' sweep.
+
+`check` fails unless every fault is reached. Each test also asserts the outcome, so that it cannot pass because the
+faults have come at a harmless moment. `MUTANTS` in the scenarios' modules show that the fixes are needed.
+"""
+
+import re
+
+import pytest
+
+from sim.tools.histories import check
+
+pytestmark = pytest.mark.slow
+
+
+def statuses(result, command="cluster reshard"):
+    return [int(status) for status in re.findall(rf"\[{command}.*: status (\d+)\]", result.transcript)]
+
+
+def test_of_three_dead_servers_the_doctor_starts_the_promoted_one_and_makes_the_others_follow_it():
+    result = check("doctor-dead-primary", "kill:s2@s2 after REPLICAOF#1", "kill:s1@iteration#1")
+    assert re.findall(r"!! (\w+) returns", result.transcript) == ["s1", "s0", "s2"]
+    assert "start 127.0.0.1:7000 as a replica of 127.0.0.1:7001" in result.transcript
+
+
+def test_a_move_waits_for_its_dead_source_although_it_would_not_save_it():
+    result = check(
+        "reshard-batches", "restart:b0@a0 CLUSTER SETSLOT MIGRATING#2", "kill:a0@a0 CLUSTER SETSLOT NODE#2"
+    )
+    while_dead, afterwards = result.transcript.split("!! a0 returns")
+    assert "Node 127.0.0.1:7000 does not answer" in while_dead and "status 0" not in while_dead
+    assert (
+        "old copies at 127.0.0.1:7000 are deleted" in afterwards and "The source is not saved" in afterwards
+    )
+
+
+def test_old_copies_do_not_return_to_a_target_that_has_saved_the_keys_at_its_shutdown():
+    result = check("reshard-batches", "kill:a0@a0 after CLUSTER SETSLOT NODE#2", "restart:b0@b0 BGSAVE#1")
+    assert "old copies at 127.0.0.1:7000 are deleted" in result.transcript
+    assert "may be missing or outdated" not in result.transcript
+
+
+@pytest.mark.parametrize("way", [0, 1], ids=["reshard", "fix"])
+def test_old_copies_that_return_to_a_crashed_target_are_blamed_on_the_restart_of_the_source(way):
+    faults = "crash:a0@a0 after CLUSTER SETSLOT NODE#1", "crash:b0@c0 CLUSTER SETSLOT NODE#1"
+    transcript = check("reshard-no-replicas", *faults, way=way).transcript
+    assert "[ERR] 127.0.0.1:7000 has restarted from a snapshot" in transcript and "hidden" not in transcript
+
+
+def test_a_restart_of_the_source_is_not_reported_for_slots_that_were_opened_after_it():
+    faults = "crash:a0@b0 CLUSTER SETSLOT IMPORTING#1", "lose-reply@a0 CLUSTER SETSLOT MIGRATING#1"
+    transcript = check("join-no-replicas", *faults).transcript
+    assert transcript.count("Resuming the run") == 2 and "restarted from a snapshot" not in transcript
+
+
+def test_an_election_after_the_claim_of_the_target_does_not_fail_the_move():
+    result = check("reshard-keys", "isolate:a1@a0 MIGRATE#1", "kill:a0@b0 CLUSTER SETSLOT NODE#1", seed=1179)
+    assert statuses(result) == [1, 0] and "> a1 BGSAVE#1" in result.transcript  # as the source's primary
+
+
+def test_an_election_before_the_first_key_has_moved_does_not_fail_a_later_run():
+    result = check(
+        "rebalance-drain-keys", "failover:a0@c0 CLUSTER SETSLOT IMPORTING#1", "crash:a0@a1 MIGRATE#1"
+    )
+    assert statuses(result, "cluster rebalance") == [1, 1, 0]
+
+
+def test_a_new_shard_regains_its_first_primary_although_the_successor_has_restarted_meanwhile():
+    """That successor does not know that the primary runs Gossamer, and so does not report the failover to it."""
+    result = check(
+        "rebalance-grow-keys", "kill:c0@c0 after CLUSTER SETSLOT IMPORTING#1", "crash:c1@iteration#1"
+    )
+    assert re.search(r"Promoting 127.0.0.1:7005.*status 0\]\n.* !! c0 returns", result.transcript, re.DOTALL)
+
+
+def test_a_move_resumes_once_its_stalled_source_no_longer_counts_as_failed():
+    result = check("reshard-no-replicas", "isolate:b0@a0 MIGRATE#1", "crash:b0@iteration#139", seed=4464)
+    assert "wait two node timeouts" in result.transcript
+
+
+def test_a_move_cannot_rule_out_moved_keys_once_both_of_its_ends_have_restarted():
+    result = check("reshard-valkey", "crash:a0@a0 CLUSTER SETSLOT MIGRATING#1", "restart:b0@request#1")
+    assert "UNDECIDABLE *** 127.0.0.1:7003 has replaced the target" in result.transcript
+
+
+def test_a_restore_refuses_a_server_that_takes_the_address_before_the_first_write():
+    result = check("departure-single", "departure:t0@iteration#1")
+    first_run = result.transcript.split("$ gossamer restore")[1]
+    assert (
+        "it is not part of the system that this command began with" in first_run and "  > " not in first_run
+    )
+
+
+def test_a_repeated_copy_into_a_restarted_target_does_not_blame_the_source():
+    result = check(
+        "departure-single-copy", "departure:t0@t0 after DEL#1", "kill-tool-after@request#2", seed=3976
+    )
+    assert 137 in statuses(result, "restore") and "has lost data" not in result.transcript
+    assert "the target has restarted since the interrupted copy" in result.transcript
+
+
+def test_the_agent_adds_the_node_that_it_has_left_out_once_dns_is_corrected():
+    result = check("join-departure", "lose-reply@a0 CLUSTER MEET#1", "departure:a2@a0 after CLUSTER MEET#1")
+    assert "it is not added while DNS also lists another cluster" in result.transcript
+    assert statuses(result, "cluster join") == [0, 0]
+
+
+def test_a_failover_that_the_shutdown_of_its_primary_interrupts_leaves_a_primary():
+    check(
+        "config-password",
+        "restart:s0@s1 CONFIG SET requirepass#1",
+        "failover:s0@s0 logs User requested shutdown#1",
+    )
+
+
+def test_an_eviction_after_the_start_of_the_reverse_copy_is_an_ordinary_deletion():
+    check("standby-switchover", "fill:b0@b0 mark#2", "evict:b0@b0 stream#1")
+
+
+def test_rejoin_works_with_an_active_site_that_has_crashed_before_a_switchover_opened_it():
+    result = check("standby-switchover", "crash:b0@b0 after mark#1", "crash:a0@iteration#1")
+    assert "refuses writes" in result.transcript and statuses(result, "standby rejoin") == [0]
+
+
+def test_the_copy_cannot_rule_out_a_loss_after_a_failover_and_a_restart_of_the_successor():
+    faults = "failover:bb0@bb0 increment#1", "restart-site:aa1@request#1"
+    assert "has a new replication history" in check("standby-copying-replicas", *faults, seed=3571).transcript
+
+
+def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_loss_otherwise():
+    restarted, given_up = (check("quorum-force", "kill:g4@g4 REPLCONF QUORUM#1", way=way) for way in (1, 2))
+    assert "$ gossamer quorum force 127.0.0.1:7003 " not in restarted.transcript
+    assert "$ gossamer quorum force 127.0.0.1:7003 " in given_up.transcript
+    assert "loses the acknowledged writes that only the missing members have" in given_up.transcript
