@@ -24,6 +24,7 @@ from gossamer.ops.cluster.old_snapshots import (
     shutdown_run_id,
 )
 from gossamer.ops.cluster.open_slot_risks import (
+    by_peer,
     inherits_open_slots,
     restart_risk,
     restarts,
@@ -288,15 +289,21 @@ class MoveJob:
         holder.read()
 
     def report_replaced_sources(self) -> None:
-        """A successor may have missed that a key left an open slot, after which a client deleted it at the target."""
+        """A successor may have missed that a key left an open slot. If a client deletes one copy, the other stays."""
         view, baseline = self.view, self.baseline
         for source in view.primaries():
-            is_successor = baseline.first_primary(source.node_id) != source.node_id
-            if not is_successor or baseline.has_every_write(view, source) or status_of(source).quorum.state:
+            if (
+                not baseline.is_successor(source)
+                or baseline.has_every_write(view, source)
+                or status_of(source).quorum.state
+            ):
                 continue
-            slots = source.counts(sorted(source.me.migrating))
-            targets = map(view.current_primary, sorted({source.me.migrating[slot] for slot in slots}))
-            if any(target and may_have_deleted(target) for target in targets):
+            slots: set[int] = set()
+            for target_id, moving in by_peer(source.me.migrating, source.me.migrating).items():
+                if target := view.current_primary(target_id):
+                    slots.update(source.counts(moving) if may_have_deleted(target) else ())
+                    slots.update(target.counts(moving) if may_have_deleted(source) else ())
+            if slots:
                 self.mover.report_risks([source_failover_risk(source, slots, baseline)])
 
     def report_late_assignment(self) -> None:

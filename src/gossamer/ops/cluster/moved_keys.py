@@ -150,14 +150,35 @@ class Baseline:
         return self.has_every_write(view, primary) or bool(position and has_reached(primary, *position))
 
     def has_every_write(self, view: ClusterView, primary: Member) -> bool:
-        """Whether it is the shard's first primary, or that process follows it without a full sync."""
+        """Whether it has been the shard's primary throughout, or its predecessor follows it without a full sync.
+
+        After a failback, any other node of the shard may be the predecessor.
+        """
         first = view.find(self.first_primary(primary.node_id))
         if first is None or not self.is_same_process(first):
             return False
+        predecessors: list[Member | None] = [first]
         if first is primary:
-            return True
-        old, new = status_of(first, "replication"), status_of(primary, "replication")
-        return bool(old.promoted_from) and old.promoted_from == new.promoted_from
+            if not self.has_failed_back(primary):
+                return True
+            predecessors = [view.find(each) for each in self.shards[first.node_id] if each != first.node_id]
+        history = status_of(primary, "replication").promoted_from
+        return bool(history) and all(
+            each and self.is_same_process(each) and status_of(each, "replication").promoted_from == history
+            for each in predecessors
+        )
+
+    def has_failed_back(self, primary: Member) -> bool:
+        """Whether the shard's first primary was replaced, and has since been promoted again."""
+        if primary.node_id not in self.first_positions or not self.is_same_process(primary):
+            return False
+        status = status_of(primary, "replication")
+        return (
+            bool(status.promoted_from) and status.replication_id != self.first_positions[primary.node_id][0]
+        )
+
+    def is_successor(self, primary: Member) -> bool:
+        return self.first_primary(primary.node_id) != primary.node_id or self.has_failed_back(primary)
 
 
 def run_id_of(member: Member) -> str:
@@ -261,7 +282,9 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
         is_old, exposed = baseline.restart_of(target)
         if not is_old and baseline.has_continued(view, target):
             continue
-        is_first = target.node_id in (baseline.shards or baseline.run_ids)
+        is_first = target.node_id in (baseline.shards or baseline.run_ids) and not baseline.has_failed_back(
+            target
+        )
         if is_first and exposed:
             slots = sorted(set(slots).intersection(exposed))  # the others have moved since its restart
         found = target.counts(slots)

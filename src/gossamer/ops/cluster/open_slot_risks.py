@@ -104,9 +104,7 @@ def source_failovers(view: ClusterView, slots: Collection[int], baseline: Baseli
             closed = sorted((imported & owner.slots()).difference(owner.me.migrating))
             if not closed or not may_lack_writes(view, owner) or not owner.counts(closed):
                 continue
-            if baseline.first_primary(owner.node_id) != owner.node_id and baseline.has_every_write(
-                view, owner
-            ):
+            if baseline.is_successor(owner) and baseline.has_every_write(view, owner):
                 continue
             has_begun = target.counts(closed) or (has_missed_opening(owner) and may_have_imported(target))
             if has_begun and write_calls(target, ADDS_NO_KEYS - {"del", "unlink"}) != 0:
