@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 from gossamer.ops.admin.failover.candidates import (
@@ -24,7 +24,7 @@ from gossamer.ops.cluster.plan import RESUME
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.takeover import accept_choice, read_candidate
 from gossamer.ops.common import runtime
-from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.membership import status_at
 from gossamer.ops.common.replication import status_of
@@ -247,7 +247,11 @@ def plan_forced_promotion(run: FailoverRun, promotion: SentinelPromotion, old: A
             raise Stop(f"[ERR] {old} answers again: nothing has changed.")
         with journaled_attempt(run, promotion, Attempt(history, old, successor, priorities=changes)):
             promotion.set_priorities(priorities, changes, old)
-            new = promotion.replace_dead(old, successor)
+            try:
+                new = promotion.replace_dead(old, successor)
+            except Unreachable:
+                attach_without_sentinel(promotion, successor, priorities)
+                raise
         if run.request.to is not None and new != successor:
             raise Stop(
                 f"[ERR] The Sentinels promoted {new} instead of {successor}: see {run.doctor_command()}."
@@ -268,6 +272,20 @@ def plan_forced_promotion(run: FailoverRun, promotion: SentinelPromotion, old: A
         new_primary=successor,
         loses_unreplicated_writes=True,
     )
+
+
+def attach_without_sentinel(
+    promotion: SentinelPromotion, successor: Address, replicas: Iterable[Address]
+) -> None:
+    """Make the replicas follow a successor that is promoted, but that no Sentinel has accepted.
+
+    A Sentinel that restarts prefers any replica to it, because a primary reports neither a priority nor an offset.
+    An outdated replica would then overwrite it. The run is failing, and its repetition assigns all roles again.
+    """
+    for address in replicas:
+        with suppress(Unreachable, Refused):
+            if promotion.on(successor, lambda server: status_of(server, "replication").is_primary):
+                promotion.on(address, partial(assign_role, promotion.session, successor))
 
 
 def choose_survivor(
