@@ -23,6 +23,12 @@ def test_of_three_dead_servers_the_doctor_starts_the_promoted_one_and_makes_the_
     assert "start 127.0.0.1:7000 as a replica of 127.0.0.1:7001" in result.transcript
 
 
+def test_sentinels_that_restart_during_a_forced_failover_find_no_outdated_replica():
+    faults = "crash:s1@s1 CONFIG SET replica-priority#1", "kill:sw0@s2 REPLICAOF#1"
+    transcript = check("doctor-no-sentinel-quorum", *faults).transcript
+    assert transcript.index("> s1 REPLICAOF#1") < transcript.index("!! sw0 returns")
+
+
 def test_a_move_waits_for_its_dead_source_although_it_would_not_save_it():
     result = check(
         "reshard-batches", "restart:b0@a0 CLUSTER SETSLOT MIGRATING#2", "kill:a0@a0 CLUSTER SETSLOT NODE#2"
@@ -76,6 +82,14 @@ def test_a_new_shard_regains_its_first_primary_although_the_successor_has_restar
 def test_a_move_resumes_once_its_stalled_source_no_longer_counts_as_failed():
     result = check("reshard-no-replicas", "isolate:b0@a0 MIGRATE#1", "crash:b0@iteration#139", seed=4464)
     assert "wait two node timeouts" in result.transcript
+
+
+def test_a_move_reports_a_source_that_has_failed_back_without_the_last_migrate():
+    faults = "isolate:b0@a0 CLUSTER SETSLOT MIGRATING#1", "failover:b0@iteration#14"
+    assert (
+        "[ERR] 127.0.0.1:7000 has replaced the source"
+        in check("reshard-valkey", *faults, seed=210).transcript
+    )
 
 
 def test_a_move_cannot_rule_out_moved_keys_once_both_of_its_ends_have_restarted():
@@ -132,3 +146,25 @@ def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_
     assert "$ gossamer quorum force 127.0.0.1:7003 " not in restarted.transcript
     assert "$ gossamer quorum force 127.0.0.1:7003 " in given_up.transcript
     assert "loses the acknowledged writes that only the missing members have" in given_up.transcript
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second", "seed"),
+    [
+        ("call", "crash:a0@a0 CONFIG REWRITE#1", "isolate:a0@iteration#16", 120),
+        ("departure-single-copy", "departure:t0@t0 after SET#2", "kill-tool-after@t0 DEL#2", 100),
+        ("doctor-no-sentinel-quorum", "isolate:s2@s1 CONFIG REWRITE#1", "freeze:s1@iteration#34", 279),
+        ("failover-force", "lag:s2@s1 CONFIG REWRITE#1", "restart:s2@iteration#1", 4966),
+        (
+            "rebalance-grow-keys",
+            "isolate:a0@a0 CLUSTER SETSLOT MIGRATING#1",
+            "failover:c0@iteration#181",
+            360,
+        ),
+        ("standby-outages", "forget:b0@b0 later-silent#1", "flush:b0@iteration#8", 447),
+        ("standby-run", "fill:b0@b0 mark#1", "freeze:a0@iteration#769", 674),
+        ("standby-run", "kill-tool@b0 mark#1", "crash:b0@b0 protect#1", 1358),
+    ],
+)
+def test_a_history_that_the_simulator_once_misjudged_breaks_no_rule(name, first, second, seed):
+    check(name, first, second, seed=seed)

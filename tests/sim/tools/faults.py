@@ -26,6 +26,10 @@ SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover", *HARMLESS_FAU
 KIT_FAULTS = ("isolate", "lag")  # real servers cannot have them
 ITERATION_FAULTS = ("crash", "kill", "freeze")
 RESTART_S = 0.2
+# A restarted server logs that it serves in its cluster, was promoted by Sentinels, or has its primary's data.
+RECOVERED = re.compile(
+    "Cluster state changed: ok|MASTER MODE enabled.* name=sentinel-|Successful partial|Finished with success"
+)
 PLAIN_READS = ANY_ARGUMENTS - {b"PSYNC"}
 
 
@@ -75,7 +79,8 @@ class Injector:
         self.delivered = {}  # the last change, by the server that has not read it yet
         self.down = []  # until the scenario brings them back
         self.crashed = []
-        self.recovering = {}  # by crashed server, until it serves in its cluster again: the time of the crash
+        self.restarting = []  # a shutdown waits for the replicas
+        self.recovering = {}  # by crashed server, until it has recovered: the time of the crash
         self.held_down = set()  # an operator keeps them from restarting
         self.over_at_s = 0.0
         self.outage_s = 3 * self.world.failure_s
@@ -96,7 +101,7 @@ class Injector:
 
     def after_iteration(self, server, lines):
         change = self.delivered.pop(server, "")
-        if lines and server in self.recovering and any("Cluster state changed: ok" in line for line in lines):
+        if lines and server in self.recovering and any(map(RECOVERED.search, lines)):
             self.excuse_lone_start(server, self.recovering.pop(server))
         if self.is_armed:
             if self.pending and self.pending[0].step.startswith("iteration#"):
@@ -147,8 +152,8 @@ class Injector:
         self.world.later(seconds, end)
 
     def wait_until_over(self):
-        while (left_s := self.over_at_s - self.world.now()) > 0:
-            self.world.sleep(left_s)
+        while (left_s := self.over_at_s - self.world.now()) > 0 or self.restarting:
+            self.world.sleep(left_s if left_s > 0 else RESTART_S)
 
     def endanger(self, server, level, until_s=None):
         """Excuse the writes to its shard that have not reached this level. A quorum needs no excuse."""
@@ -157,10 +162,13 @@ class Injector:
                 model.allow_loss(level, until_s or self.world.now() + self.outage_s + 0.5, server)
 
     def excuse_lone_start(self, server, crashed_s):
-        """A restarted primary serves its snapshot if it reaches no replica; see "When a primary restarts"."""
+        """A restarted primary serves its snapshot if it reaches no replica; see "When a primary restarts".
+
+        So does a restarted replica that Sentinels promote because they reach no other.
+        """
         others = self.incidents.shard_of(server) - {server}
         if others and server not in self.incidents.replicas:
-            if all(each.is_frozen or each.is_isolated for each in others):
+            if server.is_isolated or all(each.is_frozen or each.is_isolated for each in others):
                 self.endanger(server, SAVED, crashed_s)
 
     def silence(self, server):
@@ -223,7 +231,8 @@ class Injector:
         """A clean one. The request that the tool is about to send arrives after it."""
         if not server.is_frozen:
             self.incidents.on_interruption(server, RESTART)
-            self.world.spawn(server.restart).join()
+            self.restarting.append(server)
+            self.world.spawn(lambda: (server.restart(), self.restarting.remove(server))).join()
             self.last_for(1.5 * self.world.failure_s)  # a cluster node refuses requests at first
 
     def fault_lag(self, server):

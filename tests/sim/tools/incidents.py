@@ -12,6 +12,8 @@ HANDOVER = "handover"  # any other promotion
 SILENCE = "silence"  # a server is down, frozen, isolated or lagging
 TRANSFER = re.compile(rb"\nMIGRATE(SLOTS)?\r")
 
+MARKED_FAILING = re.compile(r"(?:Marking node|FAIL message received from \w+ about) (\w+)")
+
 
 class Incident(NamedTuple):
     kind: str
@@ -52,6 +54,10 @@ class Incidents:
     def after_iteration(self, server, lines):
         if server.is_sentinel:
             return
+        for node_id in (
+            MARKED_FAILING.findall("\n".join(lines)) if lines else ()
+        ):  # also while a MIGRATE blocks it
+            self.failed.update(each for each in self.shard_of(server) if vars(each).get("id") == node_id)
         if server.instance.server.engine.is_replica:
             self.replicas.add(server)
         elif server in self.replicas:

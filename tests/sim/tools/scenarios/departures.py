@@ -115,7 +115,7 @@ class RestoreIntoReplacedServer(RestoreIntoLeavingNode):
 
 class CopyIntoReplacedServer(RestoreIntoReplacedServer, CopyIntoLeavingNode):
     name = "departure-single-copy"
-    rounds_of_advice = 4  # for the new address, --replace, --allow-shrink, and a second fault
+    rounds_of_advice = 5  # the new address, --replace and --allow-shrink; a second fault can cost two more
 
 
 def always(result):

@@ -10,6 +10,7 @@ from gossamer.ops.cluster import move_job, open_slot_risks, slot_mover
 from gossamer.ops.cluster.fix import Fixer
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_job import MoveJob
+from gossamer.ops.cluster.moved_keys import Baseline
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.diagnosis.recovery import endangered_copies
 from gossamer.replication.safe_start import SafeStart
@@ -310,6 +311,14 @@ MUTANTS = [
         returning(move_job, "was_elected_after_claims", False),
         Case("reshard-keys", ("isolate:a1@a0 MIGRATE#1", "kill:a0@b0 CLUSTER SETSLOT NODE#1"), 1179),
         "false alarm",
+    ),
+    Mutant(
+        "slots-failback-of-the-source-is-overlooked",
+        returning(Baseline, "has_failed_back", False),
+        Case(
+            "reshard-valkey", ("isolate:b0@a0 CLUSTER SETSLOT MIGRATING#1", "failover:b0@iteration#14"), 210
+        ),
+        "returned",
     ),
     Mutant(
         "slots-dead-source-is-overlooked",

@@ -12,6 +12,7 @@ from gossamer.ops.standby.keeper import SiteKeeper
 from gossamer.ops.standby.protection import WriteProtection
 from gossamer.ops.standby.site import Site
 from gossamer.ops.standby.stamps import Stamps
+from gossamer.ops.standby.upkeep import AUDIT_PAUSE_FACTOR
 from sim.simulation import edit
 from sim.tools import sites
 from sim.tools.faults import RESTART_S, Fault, change_in, is_request
@@ -114,6 +115,7 @@ class Sites(Scenario):
         self.applications = Applications(self.a, self.b)
         self.service = None
         self.services = []
+        self.runs_before_pairing = []
         self.shutdowns = []  # threads
         self.restarts = Counter()  # the clean ones, by server
         self.failovers = []  # the threads of another operator
@@ -271,10 +273,16 @@ class Sites(Scenario):
             self.world.note(f"!! {self.injector.down[-1].name} returns")
             self.injector.down.pop().start()
 
+    def is_paired(self):
+        """Whether A has ever been given its role."""
+        return True
+
     def problems(self):
         lines = [self.service.text.strip().rpartition("\n")[2]] if self.service.has_ended else []
         for name in self.names:
             run = self.world.run(self.with_login(f"standby status {name}"))
+            if not self.is_paired():
+                self.runs_before_pairing.append(run)
             found = re.findall(r"^problem: +(.*)", run.text, re.MULTILINE) if run.status != 1 else [run.text]
             lines += [line for line in found if REPAIRED not in line]
         if sum("; see `gossamer standby run`" in line for line in lines) == 2:  # both sites say so
@@ -303,6 +311,11 @@ class Sites(Scenario):
                 # A status knows only its own site's login, and asks the operator for that of the other.
                 other_login = self.login() if has_login(line) and PASSWORD_FILE not in line else []
                 self.execute([*shell_words(line, known), *other_login])
+        if (
+            self.was_full
+        ):  # the comparison that repairs that pauses in proportion to the last, which an outage delays
+            self.world.until(lambda: not self.problems(), AUDIT_PAUSE_FACTOR * self.injector.outage_s, 5)
+            return self.problems()
         return problems
 
     def operate(self):
@@ -363,6 +376,8 @@ class Sites(Scenario):
                 server = named and self.world.server_at(int(named[1]))
                 if self.new_histories(server) > 1 and "may have lost writes" in line:
                     continue  # a server remembers only one earlier replication history
+                if run in self.runs_before_pairing and "belongs to no pair" in line:
+                    continue
                 subjects = [self.site_of(server)] if server else self.systems
                 if endangered.isdisjoint(subjects) and not (self.was_full and "has no memory" in line):
                     self.world.violate("false alarm", f"{run.words[1]}: {line}")
@@ -393,6 +408,9 @@ class FirstRun(Sites):
     name = "standby-run"
     subcommands = ("standby run",)
 
+    def is_paired(self):
+        return any(" active#" in step for step in self.injector.steps)
+
     def prepare(self):
         self.keep_snapshots()
         self.applications.unknown = self.b
@@ -417,7 +435,11 @@ class Outages(Sites):
         self.world.sleep(sites.PROVABLE_S + 1.6)
         source.cut_from_tools()
         if self.pause(target, "later-silent") and not self.world.until(lambda: not accepts_writes(self.b), 3):
-            self.world.violate("unprotected", "the standby accepts writes")
+            kinds = {fault.kind for fault in self.injector.caused if fault.victim == target.name}
+            if not (
+                "forget" in kinds and kinds & {"flush", "evict"}
+            ):  # without any role, it may have been promoted
+                self.world.violate("unprotected", "the standby accepts writes")
         source.cut_from_tools(False)
         self.world.sleep(1.2)
         self.service.kill()
