@@ -1,5 +1,7 @@
 """The rules of the tools' sweep: what its excuses and admissions do not cover."""
 
+import socket
+
 import pytest
 
 from gossamer.ops.cluster.slot_mover import Mover
@@ -135,3 +137,9 @@ def test_the_model_notices_each_kind_of_wrong_key():
             "stale": [keys[1]],
             "lost": [twin],
         }
+
+
+def test_a_real_process_at_the_port_of_a_dead_server_changes_no_plan():
+    with socket.create_server((HOST, 0)) as listener, KitWorld() as world:
+        dead = world.add("s0", listener.getsockname()[1])
+        assert f"Start {dead}" in world.run(f"doctor {dead}").text

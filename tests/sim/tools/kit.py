@@ -7,9 +7,11 @@ import errno
 import math
 import re
 from dataclasses import dataclass
+from unittest import mock
 
 from gossamer.config.config import compat_named
 from gossamer.engine.interfaces import MigrationTargets
+from gossamer.ops.sampling import local_host
 from gossamer.server.network.migration import SocketTarget
 from gossamer.testing.clock import TestClock
 from gossamer.testing.runtime.host import Directory
@@ -155,6 +157,14 @@ class KitWorld(World):
         self.settings = {"cluster_node_timeout": self.failure_s * 1000, "repl_diskless_sync_delay": 1}
         self.now_s = 0.0
         super().__init__(seed)
+
+    def __enter__(self):
+        """The doctor must not take a real process or file of this host for that of a simulated server."""
+        super().__enter__()
+        self.enter_context(
+            mock.patch.multiple(local_host, PROC=self.directory / "proc", CONFIG_DIRECTORIES=())
+        )
+        return self
 
     def now(self):
         return self.now_s
