@@ -474,7 +474,8 @@ MUTANTS = [
         "slots-peer-drain-fails-without-a-fault",
         [(slot_mover, "kept_in_shard", lambda _: keep_only_the_source)]
         + returning(slot_mover, "has_given_up", False)
-        + returning(slot_mover, "position_of", None),
+        + returning(slot_mover, "position_of", None)
+        + returning(Mover, "confirm_claim", None),  # it would wait until the delay is over
         Case("rebalance-drain-keys", ("delay:a1@c0 CLUSTER SETSLOT NODE#1",), peer="valkey-server-9"),
         "false failure",
     ),
