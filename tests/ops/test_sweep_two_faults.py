@@ -92,6 +92,13 @@ def test_a_move_reports_a_source_that_has_failed_back_without_the_last_migrate()
     )
 
 
+def test_fix_cannot_rule_out_a_crash_of_a_replica_that_has_restarted_before_its_promotion():
+    result = check(
+        "reshard-valkey", "freeze:a0@a0 after MIGRATE#1", "restart:a1@iteration#99", seed=10192, way=1
+    )
+    assert "UNDECIDABLE *** 127.0.0.1:7001 has restarted from a snapshot" in result.transcript
+
+
 def test_a_move_cannot_rule_out_moved_keys_once_both_of_its_ends_have_restarted():
     result = check("reshard-valkey", "crash:a0@a0 CLUSTER SETSLOT MIGRATING#1", "restart:b0@request#1")
     assert "UNDECIDABLE *** 127.0.0.1:7003 has replaced the target" in result.transcript

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from sim.tools.systems import saved_table
 
 CRASH = "crash"  # of a server that is then the primary with what its files have
-RESTART = "restart"  # of a primary, after a clean shutdown
+RESTART = "restart"  # the same after a clean shutdown
 TAKEOVER = "takeover"  # a promotion in a shard that has had a failure
 HANDOVER = "handover"  # any other promotion
 SILENCE = "silence"  # a server is down, frozen, isolated or lagging
@@ -32,7 +32,7 @@ class Incidents:
         self.all = []
         self.has_begun_transfer = False
         self.transfers = []  # the times and the data of those that were sent
-        self.failed, self.crashed, self.replicas = set(), set(), set()  # servers
+        self.failed, self.crashed, self.restarted, self.replicas = set(), set(), set(), set()  # servers
         self.world.before_request.append(self.before_request)
         self.world.after_request.append(self.after_request)
         for server in self.world.servers.values() if self.world.is_simulated else ():
@@ -78,6 +78,8 @@ class Incidents:
         self.add(TAKEOVER if self.failed & shard else HANDOVER, server)
         if server in self.crashed:
             self.add(CRASH, server)
+        elif server in self.restarted:
+            self.add(RESTART, server)
 
     def system_of(self, server):
         return next((each for each in self.scenario.systems if server in each.servers), None)
@@ -104,6 +106,8 @@ class Incidents:
 
     def on_interruption(self, server, kind=SILENCE):
         self.add(SILENCE, server)
+        if kind == RESTART:
+            self.restarted.add(server)
         if kind != SILENCE and server not in self.replicas:
             self.add(kind, server)
 
