@@ -29,6 +29,11 @@ def test_sentinels_that_restart_during_a_forced_failover_find_no_outdated_replic
     assert transcript.index("> s1 REPLICAOF#1") < transcript.index("!! sw0 returns")
 
 
+def test_sentinels_that_have_all_restarted_may_repeat_a_failover():
+    result = check("doctor-no-sentinel-quorum", "kill:sw0@sw0 logs slave reconf sent slave mymaster#1")
+    assert "Start 127.0.0.1:7000 as a replica of 127.0.0.1:7002" in result.transcript
+
+
 def test_a_move_waits_for_its_dead_source_although_it_would_not_save_it():
     result = check(
         "reshard-batches", "restart:b0@a0 CLUSTER SETSLOT MIGRATING#2", "kill:a0@a0 CLUSTER SETSLOT NODE#2"

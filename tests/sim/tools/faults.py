@@ -26,9 +26,10 @@ SERVER_FAULTS = ("crash", "kill", "freeze", "isolate", "failover", *HARMLESS_FAU
 KIT_FAULTS = ("isolate", "lag")  # real servers cannot have them
 ITERATION_FAULTS = ("crash", "kill", "freeze")
 RESTART_S = 0.2
+PROMOTED_BY_SENTINEL = re.compile("MASTER MODE enabled.* name=sentinel-")
 # A restarted server logs that it serves in its cluster, was promoted by Sentinels, or has its primary's data.
 RECOVERED = re.compile(
-    "Cluster state changed: ok|MASTER MODE enabled.* name=sentinel-|Successful partial|Finished with success"
+    f"Cluster state changed: ok|{PROMOTED_BY_SENTINEL.pattern}|Successful partial|Finished with success"
 )
 PLAIN_READS = ANY_ARGUMENTS - {b"PSYNC"}
 

@@ -33,10 +33,11 @@ class Excuse(NamedTuple):
     below: int
     until_s: float
     server: object
+    from_s: float
 
     def covers(self, write):
         is_of_shard = self.server is None or write.shard is None or self.server in write.shard
-        return is_of_shard and write.level < self.below and write.at_s <= self.until_s
+        return is_of_shard and write.level < self.below and self.from_s <= write.at_s <= self.until_s
 
 
 def request_for(key, write):
@@ -158,9 +159,9 @@ class Model:
         is_replicated = reply != 0 and isinstance(confirmed, int) and confirmed >= self.system.replicas > 0
         return REPLICATED if is_replicated else ACKNOWLEDGED
 
-    def allow_loss(self, below, until_s=math.inf, server=None):
-        """The writes to that server's shard up to that time may be lost if they have not reached this level."""
-        self.excuses.append(Excuse(below, until_s, server))
+    def allow_loss(self, below, until_s=math.inf, server=None, from_s=0):
+        """The writes to that server's shard in that period may be lost if they have not reached this level."""
+        self.excuses.append(Excuse(below, until_s, server, from_s))
 
     def must_last(self, write):
         return write.level >= ACKNOWLEDGED and not any(each.covers(write) for each in self.excuses)

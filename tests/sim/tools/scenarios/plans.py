@@ -3,7 +3,9 @@
 from gossamer.ops.diagnosis.rules import moved_primaries, roles
 from gossamer.ops.sampling import joining
 from sim.simulation import edit
+from sim.tools.faults import PROMOTED_BY_SENTINEL
 from sim.tools.histories import Case
+from sim.tools.model import REPLICATED
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.scenarios.failover import KEYS
@@ -64,6 +66,14 @@ class BlockedSentinels(DeadPrimary):
 
     def build(self):
         self.watch(Sentinels(self.world, 2), KEYS)
+        self.world.after_iteration.append(self.excuse_second_failover)
+
+    def excuse_second_failover(self, server, lines):
+        """If all Sentinels were down, they may not know of the first one. They do not pause the running primary."""
+        if self.injector and any(map(PROMOTED_BY_SENTINEL.search, lines)):
+            if set(self.systems[0].sentinels) <= set(self.injector.crashed):
+                now_s = self.world.now()
+                self.models[0].allow_loss(REPLICATED, now_s + self.world.failure_s, from_s=now_s - 0.05)
 
     def break_system(self, primary, *_):
         for server in (primary, *self.systems[0].sentinels[1:]):
