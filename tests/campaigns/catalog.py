@@ -314,11 +314,7 @@ TOOLS: Final = {
         small=["double config-set --count 2 --jobs 1 --seed {seed}"],
         full=[
             "mutants",
-            # Each scenario's name matches exactly one of these patterns.
-            *[
-                f"single '{names}'"
-                for names in ("[a-e]*", "f*", "[g-q]*", "re[a-r]*", "re[s-z]*", "r[f-z]*", "[s-z]*")
-            ],
+            *[f"single --part {number}/6" for number in range(1, 7)],
             *["double --count 1250 --seed {seed}"] * 4,
             "single --doctor --count 12",
         ],

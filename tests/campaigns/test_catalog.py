@@ -9,7 +9,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-from fnmatch import fnmatch
 
 import pytest
 
@@ -57,16 +56,6 @@ def test_every_slice_can_be_replayed_between_double_quotes():
 def test_each_slice_has_seeds_of_its_own():
     toolbox = slices_of(CAMPAIGNS["toolbox"], "full", 700_000)
     assert toolbox[:2] == ["--seeds 700000-700099", "--seeds 800000-800099"]
-
-
-def test_the_slices_of_the_tools_sweep_have_each_scenario_once():
-    from sim.tools.campaign import scenarios
-
-    slices = [shlex.split(text) for text in CAMPAIGNS["sim-tools"].full]
-    patterns = [
-        each for words in slices if words[0] == "single" and "--doctor" not in words for each in words[1:]
-    ]
-    assert [name for name in scenarios() if sum(fnmatch(name, each) for each in patterns) != 1] == []
 
 
 def test_arguments_may_begin_with_variables_and_a_programs_name():
