@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.libraries import needs_library
 from gossamer.ops.common.targets import DEFAULT_PORT, Address, TargetError, parse_address
 
@@ -39,7 +40,8 @@ def shared_name(addresses: Sequence[Address]) -> tuple[Address, str] | None:
             continue
         ipv6 = sum(":" in host for host in hosts)
         if (count := max(ipv6, len(hosts) - ipv6)) > 1:
-            return address, f"{address.host} has {count} addresses, but a name counts as one node."
+            found = number_of(count, "address", "addresses")
+            return address, f"{address.host} has {found}, but a name counts as one node."
     return None
 
 
