@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from gossamer.cli.main import main as gossamer
-from gossamer.rdb.analysis.escapes import backslashed
+from gossamer.ops.common.key_names import glob_literal, pattern_in
 from support.samples.data_set import stream_stats, value_of
 from support.servers import ServerAbsent, ServerProcess
 from support.wire import Argument, WireClient
@@ -197,8 +197,9 @@ def differences(before: Content, after: Content, account: str) -> Iterator[str]:
                 if one != other:
                     yield f"{name}: {one} became {other}"
     lost = re.search(r"lost: (?:[\d,]+ )?hashes whose fields no longer expire: (.*)", account)
-    named = set(lost[1].split(", ")) if lost else set()
-    wanted = {backslashed(key[:60]).decode() for key in before.expiring - after.expiring}
+    named = set(map(pattern_in, lost[1].split(", "))) if lost else set()
+    # A random name may contain the separator too.
+    wanted = {part for key in before.expiring - after.expiring for part in glob_literal(key).split(b", ")}
     if named != wanted:
         yield f"fields that expire: of {sorted(wanted)}, the account names {sorted(named)}"
     if after.libraries is None:

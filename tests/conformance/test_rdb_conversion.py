@@ -50,7 +50,8 @@ def test_random_data_sets_convert_between_all_implementations_or_losses_are_repo
     with Campaign() as campaign:
         if len(campaign.servers) < 2:
             pytest.skip("fewer than two Redis or Valkey releases are installed")
-        assert [text for seed in range(12) for text in campaign.run(seed)] == []
+        seeds = [*range(12), 211900059]  # in the last, a key with a non-ASCII name loses its fields' expiry
+        assert [text for seed in seeds for text in campaign.run(seed)] == []
         assert campaign.conversions >= 12 and len(campaign.encodings) >= 10
         kind, server = next(iter(campaign.servers.items()))
         with server.client() as client:

@@ -3,6 +3,7 @@
 import pytest
 
 from gossamer.ops.common.console import printable
+from gossamer.ops.common.key_names import name_text, pattern_in
 
 
 @pytest.mark.parametrize(
@@ -20,4 +21,10 @@ def test_what_is_not_printable_is_escaped(text: str, shown: str):
 
 
 def test_what_the_encoding_does_not_know_is_escaped():
-    assert printable("größer", "ascii") == "gr\\xf6\\xdfer"
+    assert printable("größer", "ascii") == "gr\\u00f6\\u00dfer"
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "latin-1", "cp1251", "utf-8"])
+def test_a_printed_name_is_the_pattern_of_its_key_in_every_encoding(encoding):
+    for key in ("größe €".encode(), b"gr\xf6\xdfe", "\N{GRINNING FACE}".encode()):
+        assert pattern_in(printable(name_text(key), encoding)) == key

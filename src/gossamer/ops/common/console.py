@@ -19,6 +19,11 @@ def printable(text: str, encoding: str = "utf-8") -> str:
     """The text, with every character escaped that is not printable or not in the encoding."""
     if not text.isprintable():
         text = "".join([c if c.isprintable() else escaped(c) for c in text])
+    if not text.isascii():
+        # Python would write these as \xNN, which in a key's name or a pattern means one byte.
+        text = "".join(
+            [f"\\u{ord(c):04x}" if ord(c) <= 0xFF and not c.encode(encoding, "ignore") else c for c in text]
+        )
     return text.encode(encoding, "backslashreplace").decode(encoding)
 
 
