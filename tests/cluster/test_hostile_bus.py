@@ -49,13 +49,13 @@ def test_a_repeated_meet_starts_one_handshake(simulator: Simulator) -> None:
     assert len(node.state.order) == known + 1
 
 
-def test_a_name_in_place_of_an_address_is_never_looked_up(
-    simulator: Simulator, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("text", [b"slow.example", b"1\t.0.0.5"])
+def test_a_name_or_a_damaged_address_is_neither_looked_up_nor_stored(
+    simulator: Simulator, text: bytes
 ) -> None:
     node = simulator.processes[0]
-    monkeypatch.setattr(type(node.machine.core.backend), "normal_address", lambda self, text: b"")
     message = Message(MEET, b"a" * 40)
-    message.ip, message.port, message.bus_port = b"slow.example", 7000, 17000
+    message.ip, message.port, message.bus_port = text, 7000, 17000
     node.machine.on_message(stranger(simulator), message, simulator.now)
     assert node.state.order[-1].ip == b"10.9.9.9"
 

@@ -447,7 +447,9 @@ class SimulatedBackend(ClusterBackend):
         return
 
     def normal_address(self, text: bytes) -> bytes:
-        return text
+        """The simulated network has only IPv4."""
+        parts = text.split(b".")
+        return text if len(parts) == 4 and all([part.isdigit() for part in parts]) else b""
 
     def random_below(self, limit: i64) -> int:
         return int(self.simulator.random.random() * int(limit))
