@@ -26,3 +26,11 @@ def test_payloads_of_every_encoding_are_in_the_collection() -> None:
 def test_without_the_deep_check_duplicate_members_are_accepted_and_harmless() -> None:
     fuzzer = campaign(400, seed=3, deep=False)
     assert fuzzer.taken["hash listpack"] > 5 and fuzzer.taken["set listpack"] > 5
+
+
+def test_a_payload_whose_damage_has_made_it_an_array_gives_a_valid_array() -> None:
+    fuzzer = Fuzzer(random.Random(1))
+    payload = bytes.fromhex("1c0101008005d00000004006e000000000000b00a48cf987b5701da9")
+    assert fuzzer.client.answer("RESTORE", "k", "0", payload) == b"OK"
+    fuzzer.use(payload)
+    assert [name.split()[0] for name in fuzzer.taken] == ["array"] and fuzzer.commands > 0

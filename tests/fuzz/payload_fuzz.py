@@ -225,6 +225,10 @@ BY_TYPE = {
         "XAUTOCLAIM k g d 0 0 COUNT 5", "XACK k g i", "XSETID k i", "XREAD COUNT 3 STREAMS k i", "XGROUP DESTROY k g",
         "XGROUP DELCONSUMER k g c", "XINFO CONSUMERS k g",
     ],
+    b"array": [
+        "ARCOUNT k", "ARLEN k", "ARGET k n", "ARGETRANGE k n n", "ARSET k n e e", "ARMSET k n e n e", "ARDEL k n",
+        "ARDELRANGE k n n", "ARINSERT k e", "ARNEXT k", "ARSEEK k n", "ARLASTITEMS k 3", "AROP k n n SUM", "ARINFO k",
+    ],
 }  # fmt: skip
 POOLS = {"e": ELEMENTS, "n": NUMBERS, "f": FLOATS, "i": IDS, "k": [b"k"]}
 
@@ -259,6 +263,11 @@ def check_value(client: EngineClient, kind: bytes) -> None:
         count = client.answer("XLEN", "k")
         if items != sorted(items, key=lambda entry: (int(entry[0]), int(entry[1]))):  # type: ignore[index]
             raise Defect("entries are out of order")
+    elif kind == b"array":
+        count = client.answer("ARCOUNT", "k")
+        items = [index for index, _ in listed(client, "ARSCAN", "k", "0", str(2**64 - 2))]
+        if items != sorted(items):
+            raise Defect("indexes are out of order")
     else:
         count, items = client.answer("STRLEN", "k"), [b"x"] * len(client.call("GET", "k").plain())
     if count != len(items) or kind not in (b"list", b"string") and len(set(map(str, items))) != len(items):
