@@ -42,8 +42,8 @@ ALL = (
     SERVED_GROUP,
     *NEWER_GROUPS,
 )
-# No keyspace event names the keys; PFCOUNT writes down what it counted.
-TELLS_WITHOUT_KEY = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"PFCOUNT")
+# No keyspace event names the keys. PFCOUNT stores what it counted, and PFDEBUG changes only the encoding.
+TELLS_WITHOUT_KEY = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"PFCOUNT", b"PFDEBUG")
 
 Content = dict[tuple[int, bytes], tuple[bytes, int]]
 
