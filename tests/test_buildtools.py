@@ -236,7 +236,7 @@ def test_the_probe_uses_every_part_of_librt_that_the_sources_import():
 @pytest.mark.processes
 def test_compiled_modules_that_do_not_load_are_replaced_by_their_sources(tmp_path):
     # Another process may be writing a bytecode file, under a temporary name that is gone a moment later.
-    skipped = shutil.ignore_patterns("*.so", "*.pyd", "*.pyc.*", "web", "ops")
+    skipped = shutil.ignore_patterns("*.so", "*.pyd", "*.pyc.*", "web")
     package = shutil.copytree(Path(gossamer.__file__).parent, tmp_path / "gossamer", ignore=skipped)
     for name in ("base/librt_probe", "base/limits", "engine/engine"):
         (package / f"{name}{sysconfig.get_config_var('EXT_SUFFIX')}").write_bytes(b"no library")

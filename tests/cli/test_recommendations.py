@@ -35,6 +35,11 @@ def scenario(*lines):
     return register
 
 
+@scenario("--help")
+def without_a_server(stage):
+    yield {}
+
+
 def replicated(stage, replicas):
     primary = stage.start()
     servers = [stage.start("--replicaof", "127.0.0.1", str(primary.port)) for _ in range(replicas)]
