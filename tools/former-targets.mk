@@ -88,5 +88,5 @@ random-comparison: setup $(STAMPS)/test-tools
 
 # The target that `make campaign` must run instead of the catalog's row, if its name or a variable is a former one.
 has_former_variable := $(findstring command line,$(foreach each,$(FORMER_VARIABLES),$(origin $(each))))
-former_target := $(strip $(if $(filter-out campaign,$(campaign_name)),$(filter $(campaign_name),$(MERGED) proof coverage screenshots \
+former_target := $(strip $(if $(filter-out campaign,$(campaign_name)),$(filter $(campaign_name),$(MERGED) proof dist coverage screenshots \
 	$(if $(has_former_variable),$(KEPT) fuzz-c asan test-interpreted)),random-comparison))

@@ -94,7 +94,10 @@ def make(tmp_path):
     (tmp_path / "python").write_text(
         f"#!{sys.executable} -IS\nimport shlex, sys\nprint(shlex.join(sys.argv[1:]))\n"
     )
-    done = " ".join(f"-o {each}" for each in ("setup", ".venv/.stamps/venv", ".venv/.stamps/test-tools"))
+    done = " ".join(
+        f"-o {each}"
+        for each in ("setup", ".venv/.stamps/venv", ".venv/.stamps/test-tools", ".venv/.stamps/dist-tools")
+    )
     (tmp_path / "make").write_text(
         f'#!/bin/sh\nexec {shutil.which("make")} {done} BIN={tmp_path} MAKE="$0" "$@"\n'
     )
@@ -127,6 +130,7 @@ def test_former_names_and_variables_keep_their_meaning(make):
     assert make("campaign", "NAME=packets", "ARGS=--seed 1") == [
         "--once fuzz packets --inputs 1000000 --seed 1"
     ]
+    assert make("campaign", "NAME=dist", "ARGS=--plain") == ["-m buildtools.dist --plain"]
     for words in ((), ("NAME=campaign",)):
         (line,) = make("campaign", *words, "ARGS=-k zsets")
         assert re.fullmatch("-m pytest .* tests/conformance .* -k zsets", line)
