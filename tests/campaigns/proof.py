@@ -159,9 +159,8 @@ def main() -> int:
         obstacles = record.obstacles(record.read())
         sys.exit("\n  ".join(["the proof of this release is incomplete:", *obstacles]) if obstacles else 0)
     deadline_s = time.monotonic() + chosen.minutes * 60
-    signal.signal(
-        signal.SIGTERM, lambda *_: sys.exit("proof: ended by SIGTERM")
-    )  # so that the slice is ended too
+    # An exception, so that the running slice is ended too.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("proof: ended by SIGTERM"))
     OUTPUT.mkdir(parents=True, exist_ok=True)
     commit = git("rev-parse", "--short=8", "HEAD")
     for name in chosen.only if chosen.minutes else ():
@@ -171,8 +170,7 @@ def main() -> int:
     rows = save(None)
     open_names = [name for name in chosen.only if name not in rows or rows[name].result != PASSED]
     for name in open_names:
-        row = rows.get(name)
-        print(f"{name}: {record.result_of(row)}" + (f": {row.note}" if row and row.result == FAILED else ""))
+        print(record.status_line(name, rows.get(name)))
     print(f"{record.totals(rows)}. Commit {record.RECORD} and {record.PAGE}.")
     return 1 if open_names else 0
 

@@ -94,6 +94,11 @@ def result_of(row: Row | None) -> str:
     return f"{row.result}: {row.note}" if row.result == NOT_RUN else row.result
 
 
+def status_line(name: str, row: Row | None) -> str:
+    """For the terminal. Unlike the manual's table, it has the command that replays a failure."""
+    return f"{name}: {result_of(row)}" + (f": {row.note}" if row and row.result == FAILED else "")
+
+
 def section(rows: dict[str, Row], release: str) -> str:
     lines = [f"**For Gossamer {release}, {totals(rows)}.**", ""]
     lines += ["| Campaign | What it checks | Size | Result | Commit |", "|---|---|---|---|---|"]
@@ -117,9 +122,7 @@ def obstacles(rows: dict[str, Row], root: Path = ROOT) -> list[str]:
         row = rows.get(name)
         accepted = (PASSED,) if name == OF_FINAL_SOURCE else (PASSED, NOT_RUN)
         if row is None or row.result not in accepted:
-            found.append(
-                f"{name}: {result_of(row)}" + (f": {row.note}" if row and row.result == FAILED else "")
-            )
+            found.append(status_line(name, row))
         elif name == OF_FINAL_SOURCE and differs_from(row.commit, SOURCE, root):
             found.append(f"{name}: the source has changed since it passed on {row.commit}")
     return found

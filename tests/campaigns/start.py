@@ -68,13 +68,17 @@ def split_variables(words: Sequence[str]) -> tuple[list[str], list[str]]:
     return variables, list(words[len(variables) :])
 
 
+def own_environment() -> dict[str, str]:
+    return {key: value for key, value in os.environ.items() if key not in OF_MAKE}
+
+
 def command_of(campaign: Campaign, arguments: Sequence[str]) -> Command:
     given, arguments = split_variables(arguments)
     programs = campaign.programs
     is_named = len(programs) > 1 and bool(arguments) and arguments[0] in programs
     program = programs[arguments.pop(0)] if is_named else next(iter(programs.values()))
     own, words = split_variables(shlex.split(program))
-    environment = {key: value for key, value in os.environ.items() if key not in OF_MAKE}
+    environment = own_environment()
     if (modules := ROOT / "build/node/node_modules").is_dir():  # from `.ci/run peers`
         environment.setdefault("NODE_PATH", str(modules))
     if words[0] == "make":
@@ -96,8 +100,7 @@ def execute(command: Command) -> int:
 
 
 def prepare(campaign: Campaign) -> None:
-    environment = {key: value for key, value in os.environ.items() if key not in OF_MAKE}
-    if campaign.preparation and execute(Command(shlex.split(campaign.preparation), environment)):
+    if campaign.preparation and execute(Command(shlex.split(campaign.preparation), own_environment())):
         not_run(f"`{campaign.preparation}` failed")
 
 
