@@ -100,9 +100,9 @@ def row_to_continue(name: str, old: Row | None, commit: str, again: bool) -> Row
     campaign = PROOF[name]
     seed = old.seed if old and old.result != PASSED else new_seed()  # a fix must pass the seed that failed
     count = len(campaign.full)
-    return Row(
-        name, record.release_of(ROOT), commit, campaign.size, seed, UNFINISHED, count, [*range(count)], 0, ""
-    )
+    result, note = (FAILED, old.note) if old and old.result == FAILED else (UNFINISHED, "")
+    release = record.release_of(ROOT)
+    return Row(name, release, commit, campaign.size, seed, result, count, [*range(count)], 0, note)
 
 
 def advance(row: Row, deadline_s: float) -> None:
@@ -129,8 +129,9 @@ def advance(row: Row, deadline_s: float) -> None:
             row.slices_left.remove(number)
         elif note not in reasons:
             reasons.append(note)
-        row.result = UNFINISHED if to_run else NOT_RUN if reasons else PASSED
-        row.note = "; ".join(reasons)
+        if row.result != FAILED or not row.slices_left:  # only a pass replaces a failure; a skip must not
+            row.result = UNFINISHED if to_run else NOT_RUN if reasons else PASSED
+            row.note = "; ".join(reasons)
         save(row)
 
 

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from campaigns.catalog import AREAS, CAMPAIGNS, ROOT, Campaign
-from campaigns.not_run import NOT_RUN, not_run
+from campaigns.not_run import NOT_RUN
 
 # Each slice has its own range of seeds, so that no two slices play the same history.
 SEEDS_PER_SLICE: Final = 100_000
@@ -101,7 +101,7 @@ def execute(command: Command) -> int:
 
 def prepare(campaign: Campaign) -> None:
     if campaign.preparation and execute(Command(shlex.split(campaign.preparation), own_environment())):
-        not_run(f"`{campaign.preparation}` failed")
+        sys.exit(f"campaign: `{campaign.preparation}` failed")
 
 
 def with_all_peers(campaign: Campaign, status: int) -> int:

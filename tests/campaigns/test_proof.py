@@ -160,6 +160,24 @@ def test_a_skip_is_not_run_with_its_reason_and_is_tried_again(clone):
     assert (status, without_seeds(ran), clone.rows()["wine"]["note"]) == (0, ["wine 0"], "")
 
 
+@pytest.mark.parametrize("source_changes", [False, True])
+def test_a_skip_does_not_replace_a_failure(clone, source_changes):
+    clone.write("build/wine-1", "sys.exit(1)")
+    clone.proof("--only", "wine")
+    failure = clone.rows()["wine"]["note"]
+    if source_changes:
+        clone.edit("src/gossamer/__init__.py", "\n", "\nchanged = True\n")
+    clone.write("build/wine-1", "not_run('wine is not installed')")
+    assert clone.proof("--again", "--only", "wine")[0] == 1
+    assert f"wine: failed: {failure}" in clone.release()[1]
+
+
+def test_a_preparation_that_fails_is_a_failure(clone):
+    clone.edit("tests/campaigns/catalog.py", 'preparation=""', 'preparation="false"')
+    assert clone.proof("--only", "wine") == (1, [])
+    assert clone.rows()["wine"]["result"] == "failed"
+
+
 def test_a_slice_that_does_not_end_fails_and_its_processes_are_ended(clone):
     clone.edit("tests/campaigns/catalog.py", 'Campaign("suite")', 'Campaign("suite", minutes=0.02)')
     os.mkfifo(clone.root / "build/held")
