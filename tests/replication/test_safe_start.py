@@ -10,7 +10,7 @@ import pytest
 
 from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.systems.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
+from support.systems.sentinels import NAME, QUICK_TIMINGS, SentinelProcess
 
 pytestmark = pytest.mark.processes
 
@@ -543,7 +543,7 @@ def test_sentinels_recover_a_group_whose_primary_and_one_replica_lost_their_disk
             server.start()
         wait_until(lambda: monitor.primary_port() == good.port, 60, "the promotion")
         servers = (good, emptied, primary)
-        wait_until(lambda: {read_from(each, "DBSIZE").value for each in servers} == {500}, 90, "three copies")
+        wait_until(lambda: {each.call("DBSIZE").value for each in servers} == {500}, 90, "three copies")
 
 
 @contextmanager

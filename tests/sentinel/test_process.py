@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
-from support.systems.sentinels import NAME, SentinelGroup, SentinelProcess, read_from
+from support.systems.sentinels import NAME, SentinelGroup, SentinelProcess
 
 pytestmark = pytest.mark.peers
 
@@ -45,10 +45,10 @@ def test_three_gossamer_sentinels_fail_over_and_demote_the_old_primary() -> None
             old.crash()
             port = made.wait_switch(old.port)
             made.wait_following(port)
-            assert read_from(made.server_at(port), "GET", "kept").value == b"1"
+            assert made.server_at(port).call("GET", "kept").value == b"1"
             old.start()
             made.wait_following(port)
-            assert read_from(old, "ROLE").plain()[:3] == [b"slave", b"127.0.0.1", port]
+            assert old.call("ROLE").plain()[:3] == [b"slave", b"127.0.0.1", port]
             wait_until(
                 lambda: any(each.has_logged("+convert-to-slave") for each in made.sentinels),
                 what="a demotion",
@@ -94,7 +94,7 @@ def test_gossamer_servers_are_failed_over(watchers: tuple[str, str]) -> None:
         old.crash()
         port = made.wait_switch(old.port)
         made.wait_following(port)
-        assert read_from(made.server_at(port), "GET", "kept").value == b"1"
+        assert made.server_at(port).call("GET", "kept").value == b"1"
         old.start()
         made.wait_following(port)
 

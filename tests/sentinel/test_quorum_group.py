@@ -4,7 +4,7 @@ import pytest
 
 from support.servers import wait_until
 from support.systems.quorum import Servers, await_group, restart
-from support.systems.sentinels import NAME, SentinelProcess, read_from
+from support.systems.sentinels import NAME, SentinelProcess
 
 pytestmark = pytest.mark.timing
 
@@ -57,7 +57,7 @@ def test_a_quorum_whose_members_are_all_primaries_recovers_unaided(kind, survivo
                 return client.call("PING").is_error
 
         def serves(member):
-            return b"quorum_state:serving" in read_from(member, "INFO").value
+            return b"quorum_state:serving" in member.call("INFO").value
 
         with sentinel.standing_still():
             while len(members) > survivors:
@@ -69,7 +69,7 @@ def test_a_quorum_whose_members_are_all_primaries_recovers_unaided(kind, survivo
         sentinel.start()
         wait_until(lambda: any(map(serves, members)))
         [primary] = filter(serves, members)
-        assert read_from(primary, "GET", "key").value == b"value"
+        assert primary.call("GET", "key").value == b"value"
 
 
 def test_only_a_sentinel_that_names_another_member_gets_pong_from_a_stalled_primary():

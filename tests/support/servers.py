@@ -118,6 +118,7 @@ def wait_until(
     return result
 
 
+REPEATED_READS = ("INFO", "ROLE", "DBSIZE", "GET", "MGET", "STRLEN", "EXISTS")
 # The releases that tools/install-peers installs, each in a prefix of this name.
 RELEASES = (
     "redis-server-6.2", "redis-server-7.2", "redis-server-7.4", "redis-server-8.6", "redis-server-8.8",
@@ -251,7 +252,14 @@ class ServerProcess:
         return WireClient(self.port, protocol=protocol, timeout_s=timeout_s)
 
     def call(self, *argv: Argument) -> Reply:
-        """One command on a new connection."""
+        """One command on a new connection.
+
+        A Sentinel that changes a server's role disconnects its clients, so the usual reads are then sent again.
+        """
+        is_read = argv[0] in REPEATED_READS or argv[:2] == ("CONFIG", "GET")
+        for _ in range(4 if is_read else 0):
+            with self.client() as client, contextlib.suppress(ConnectionError):
+                return client.call(*argv)
         with self.client() as client:
             return client.call(*argv)
 

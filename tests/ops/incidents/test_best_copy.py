@@ -15,7 +15,7 @@ from gossamer.ops.sampling.samples import REPLICA, SENTINEL
 from gossamer.ops.screens.readings import Readings
 from support.servers import wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup, read_from, stays_down
+from support.systems.sentinels import DOWN_AFTER_MS, NAME, SentinelGroup, stays_down
 from support.timeouts import PATIENT_MS
 from support.tools.data_path import at, do
 from support.tools.incidents import examination, in_step
@@ -59,14 +59,14 @@ def commands_of(plans):
 
 def wait_until_linked(*servers):
     def count():
-        return sum(b"master_link_status:up" in read_from(each, "INFO").raw for each in servers)
+        return sum(b"master_link_status:up" in each.call("INFO").raw for each in servers)
 
     wait_until(lambda: count() == len(servers) - 1)
 
 
 def check_keys(*servers):
     wait_until_linked(*servers)
-    wait_until(lambda: [read_from(each, "DBSIZE").plain() for each in servers] == [KEYS] * len(servers))
+    wait_until(lambda: [each.call("DBSIZE").plain() for each in servers] == [KEYS] * len(servers))
 
 
 def check_one_failover(plans, servers, sentinels=(), by_hand=None):
@@ -222,7 +222,7 @@ def test_sentinels_without_a_majority_or_a_candidate_get_a_new_primary(stack, pr
     kill(primary, replica)
     check_one_failover(plans_once_down(sentinel), [primary, replica], [gone])
     wait_until(lambda: names(sentinel, replica) and names(gone, replica))
-    assert read_from(replica, "CONFIG", "GET", "replica-priority").plain()[1] == b"0"
+    assert replica.call("CONFIG", "GET", "replica-priority").plain()[1] == b"0"
 
 
 @pytest.mark.processes

@@ -6,7 +6,6 @@ servers.py; a group is ready when every Sentinel knows all replicas and all othe
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Iterable, Sequence
 
@@ -19,14 +18,6 @@ NAME = "mymaster"
 QUICK_TIMINGS = ("info-period", "500", "publish-period", "300", "ping-period", "200", "ask-period", "300")
 # For a test that waits for `s_down` beside other tests. The servers that run must not get that flag in a pause.
 DOWN_AFTER_MS = 10_000
-
-
-def read_from(server: ServerProcess, *words: Argument) -> Reply:
-    """The reply to a read, retried if necessary: a Sentinel that changes a role disconnects the clients."""
-    for _ in range(5):
-        with contextlib.suppress(ConnectionError), server.client() as client:
-            return client.call(*words)
-    raise ConnectionError("the server closed every connection")
 
 
 def stays_down(state: dict[str, str]) -> bool:

@@ -9,7 +9,6 @@ from unittest import mock
 
 from gossamer.cli.main import main
 from support.servers import wait_until
-from support.systems.sentinels import read_from
 from support.tools.operator import UNUSUAL, Operator, shell_words
 from support.tools.restarts import put_on_command_line, started_at
 
@@ -68,7 +67,7 @@ def is_running(server):
 
 
 def reports(server, text):
-    return is_running(server) and text in read_from(server, "INFO").raw
+    return is_running(server) and text in server.call("INFO").raw
 
 
 class ProcessOperator(Operator):
