@@ -6,6 +6,7 @@ import re
 import pytest
 
 from gossamer.ops.copy.mirror import Mirror
+from gossamer.ops.standby.copying import StandbyCopy
 from ops.copy.simulated import Node
 from sim.tools import histories, sites
 from sim.tools.kit import KitWorld
@@ -115,6 +116,27 @@ def test_a_switchover_stops_the_writes_until_no_key_is_stale_and_no_longer(pair,
     pair.world.succeed(f"standby switchover {pair.both}")
     assert pair.b.call("GET", "key") == b"value"
     assert len(rounds) == failed_rounds + 1
+
+
+def test_a_killed_switchover_can_be_repeated_while_run_takes_the_copy_back(pair, monkeypatch):
+    """The record then has the new owner, but still the heartbeat of the dead one."""
+    world, write_heartbeat, delayed = pair.world, StandbyCopy.write_heartbeat, []
+
+    def delay_the_first_of_run(copy):
+        if not copy.is_switching and not delayed:
+            delayed.append(copy)
+            world.sleep(2)
+        write_heartbeat(copy)
+
+    pair.a.call("SET", "key", "value")
+    killed = world.start(f"standby switchover {pair.both}")
+    assert world.until(lambda: "comparing" in killed.text, 10, 0.001)
+    killed.kill()
+    monkeypatch.setattr(StandbyCopy, "write_heartbeat", delay_the_first_of_run)
+    assert world.until(lambda: delayed, 20, 0.01)
+    assert status(pair.b)["state"] != "switching"
+    world.succeed(f"standby switchover {pair.both} --to {pair.b}")
+    assert accepts_writes(pair.b) and not accepts_writes(pair.a) and pair.b.call("GET", "key") == b"value"
 
 
 def test_a_promotion_of_a_full_standby_names_the_right_that_it_lacks(pair):

@@ -43,6 +43,7 @@ from gossamer.ops.standby.records import (
     ANCHOR,
     STANDBY,
     STATE_PREFIX,
+    Heartbeat,
     Record,
     SiteState,
     encode_slots,
@@ -257,12 +258,17 @@ class Site:
         name = self.client_name(int(reporter)) if reporter.isdigit() else ""
         return name if name.startswith(CLIENT_PREFIX) else ""
 
+    def owner_heartbeat(self) -> Heartbeat | None:
+        """The record keeps the heartbeat of an earlier owner until the new one sends its first."""
+        heartbeat = self.anchor().heartbeat()
+        return heartbeat if heartbeat and self.state and heartbeat.owner == self.state.owner else None
+
     def has_live_owner(self, timeout_ms: int = OWNER_TIMEOUT_MS) -> bool:
         """Whether a process is copying into this site. One that has ended is noticed at once, by its connection."""
         if self.state is None:
             return False
-        heartbeat = self.anchor().heartbeat()
-        if heartbeat is None or heartbeat.owner != self.state.owner:
+        heartbeat = self.owner_heartbeat()
+        if heartbeat is None:
             return abs(self.read_ms() - self.state.claimed_ms) < timeout_ms
         if abs(self.read_ms() - heartbeat.at_ms) >= (STALLED_MS if heartbeat.is_switching else timeout_ms):
             return False
@@ -273,8 +279,8 @@ class Site:
 
     def has_silent_switchover(self) -> bool:
         """Whether a switchover owns this site and is connected, but its heartbeat is too old."""
-        heartbeat = self.anchor().heartbeat() if self.state else None
-        if heartbeat is None or not heartbeat.is_switching or heartbeat.owner != self.known_state.owner:
+        heartbeat = self.owner_heartbeat()
+        if heartbeat is None or not heartbeat.is_switching:
             return False
         return abs(self.read_ms() - heartbeat.at_ms) >= STALLED_MS and self.is_owner_connected()
 

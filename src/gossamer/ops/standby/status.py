@@ -155,7 +155,7 @@ def unreported_evictions(site: Site, progress: StoredProgress) -> list[str]:
 
 
 def describe_standby(site: Site, status: SiteStatus) -> None:
-    progress, heartbeat = StoredProgress.of(site), site.anchor().heartbeat()
+    progress, heartbeat = StoredProgress.of(site), site.owner_heartbeat()
     status.complete_until_ms = progress.complete_ms or None
     is_running = site.has_live_owner(STALLED_MS)
     status.is_consistent = progress.was_exact if is_running else progress.is_exact

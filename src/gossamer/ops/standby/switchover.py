@@ -91,7 +91,7 @@ def checked_roles(first: Site, second: Site) -> tuple[Pair, bool]:
     if pair.is_new():
         raise PairError(f"{first} and {second} are no pair yet; start `gossamer standby run` first")
     for site in (first, second):
-        if (heartbeat := site.anchor().heartbeat()) and heartbeat.is_switching and site.has_live_owner():
+        if (heartbeat := site.owner_heartbeat()) and heartbeat.is_switching and site.has_live_owner():
             raise PairError("another switchover is running")
     if pair.is_divided():
         raise PairError.saying(pair.division_message(Remedies(first, second)))
