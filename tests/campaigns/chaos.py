@@ -2,8 +2,8 @@
 
 Owns: which tree, which faults, when, and what must hold afterwards. As a program:
 
-    PYTHONPATH=src:tests python -m campaigns.chaos --runs 100 --seconds 20 --parallel 2
-    PYTHONPATH=src:tests python -m campaigns.chaos --seed 7 --seconds 20
+    make campaign NAME=chaos ARGS="--runs 100 --seconds 20 --parallel 2"
+    make campaign NAME=chaos ARGS="--runs 1 --seconds 20 --seed 7"
 
 A run: three to five servers of random kinds and settings, the tree at most three deep, a misbehaving link
 between each replica and its primary (support/network/links.py), several connections that write random commands of all
@@ -26,9 +26,10 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 
 from campaigns.tree_nodes import GOSSAMER, REDIS, VALKEY, Broken, Node
@@ -505,7 +506,7 @@ def replay_command(plan: Plan) -> str:
     extra = "" if plan.everywhere else " --top-only"
     if tuple(plan.kinds) != (GOSSAMER, REDIS, VALKEY):
         extra += f" --kinds {','.join(plan.kinds)}"
-    return f'make chaos RUNS=1 SECONDS={plan.seconds:g} ARGS="--seed {plan.seed}{extra} --verbose"'
+    return f'make campaign NAME=chaos ARGS="--runs 1 --seconds {plan.seconds:g} --seed {plan.seed}{extra} --verbose"'
 
 
 def present_kinds(asked: Sequence[str]) -> list[str]:
@@ -538,8 +539,6 @@ def main() -> int:
         Plan(options.seed + n, options.seconds, not options.top_only, kinds, options.verbose)
         for n in range(options.runs)
     ]
-    if options.runs == 1:
-        return run_here(plans[0])
     print(
         f"{build.mode()} gossamer among {', '.join(kinds)}: {options.runs} runs of {options.seconds:g} s, "
         f"seeds from {options.seed}",
@@ -548,42 +547,26 @@ def main() -> int:
     return run_many(plans, options.parallel)
 
 
-def run_here(plan: Plan) -> int:
+def counts_of(plan: Plan) -> Counter[str] | None:
+    """None for a run that broke a rule, which it prints."""
     try:
-        print(f"OK {show(run(plan))}")
-    except Broken as broken:
-        print(f"BROKEN {broken}\nreplay: {replay_command(plan)}")
-        return 1
-    return 0
+        return run(plan)
+    except Exception as error:
+        cause = f"BROKEN {error}" if isinstance(error, Broken) else traceback.format_exc()
+        print(f"seed {plan.seed}: {cause}\nreplay: {replay_command(plan)}", flush=True)
+        return None
 
 
 def run_many(plans: Sequence[Plan], parallel: int) -> int:
-    """Each in a process of its own."""
+    """Each in a process of its own, because its writers are threads that need a whole interpreter."""
     total: Counter[str] = Counter()
-    broken = done = 0
-
-    def one(plan: Plan) -> tuple[Plan, str]:
-        command = [
-            sys.executable, "-m", "campaigns.chaos", "--seed", str(plan.seed), "--seconds", str(plan.seconds),
-            "--kinds", ",".join(plan.kinds), *([] if plan.everywhere else ["--top-only"]),
-        ]  # fmt: skip
-        finished = subprocess.run(command, capture_output=True, text=True, check=False)
-        return plan, finished.stdout + finished.stderr
-
-    with ThreadPoolExecutor(parallel) as pool:
-        for plan, output in pool.map(one, plans):
-            done += 1
-            last = output.strip().splitlines()[-1] if output.strip() else ""
-            if last.startswith("OK "):
-                for item in last[3:].split(", "):
-                    count, _, name = item.partition(" ")
-                    total[name] += int(count)
-            else:
-                broken += 1
-                print(f"run {done}, seed {plan.seed}:\n{output}\nreplay: {replay_command(plan)}", flush=True)
-            if done % 10 == 0:
-                print(f"  {done} runs, {broken} broken: {show(total)}", flush=True)
-    print(f"{done} runs, {broken} broken: {show(total)}")
+    broken = 0
+    with ProcessPoolExecutor(parallel, max_tasks_per_child=1) as pool:
+        for done, counts in enumerate(pool.map(counts_of, plans), 1):
+            total.update(counts or {})
+            broken += counts is None
+            if done % 10 == 0 or done == len(plans):
+                print(f"{done} runs, {broken} broken: {show(total)}", flush=True)
     return 1 if broken else 0
 
 
