@@ -344,7 +344,7 @@ TOOLS: Final = {
         small=["--pair server,server --steps switch --rate 50 --keys 50 --round-trip-ms 2 --seed {seed}"],
         full=[f"--pair {pair} --seed {{seed}}" for pair in ("clusters", "sentinel-group", "groups")],
         size="19 steps for each of three pairs of sites",
-        minutes=15,
+        minutes=25,
     ),
     "ordinary-days": Campaign(
         "`doctor` and `stat` give no false warning during routine jobs",

@@ -25,7 +25,9 @@ SLOTS: Final = 16384
 FIRST_PORT: Final = 7000
 FIRST_SENTINEL_PORT: Final = 26379
 DOWN_AFTER_MS: Final = 2500
-WITHIN_S: Final = 90.0
+# Only to detect a hang. A switchover of distant clusters waits for about six checkpoints, and takes over a minute on
+# a busy machine.
+WITHIN_S: Final = 180.0
 POLL_S: Final = 0.2
 SETTINGS: Final = (
     'save ""',
