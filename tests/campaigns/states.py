@@ -347,6 +347,17 @@ class Stage:
         self.server.stop()
 
 
+def without_known_difference(scenario: Scenario, heard: list[list[bytes]]) -> list[list[bytes]]:
+    """A real server's MONITOR shows a blocked command again if a pause has postponed it (compatibility.md).
+
+    The second client has blocked before the subject began to monitor, so such a line can only be the repetition.
+    """
+    if scenario.names[-1] != "a list comes as writes are paused":
+        return heard
+    subject, *others = heard
+    return [[reply for reply in subject if reply != b'+[0] "BLPOP" "q" "0"\r\n'], *others]
+
+
 def compare(peer: str, scenarios: Sequence[Scenario], lagging: bool) -> int:
     """Play the scenarios on both; the number of those that differ."""
     compat = COMPAT_OF_PEER[peer]
@@ -359,7 +370,7 @@ def compare(peer: str, scenarios: Sequence[Scenario], lagging: bool) -> int:
             for patience in (1.0, 10.0):
                 ours = stages[0].play(scenario, patience)
                 try:
-                    theirs = stages[1].play(scenario, patience)
+                    theirs = without_known_difference(scenario, stages[1].play(scenario, patience))
                 except PeerEnded:
                     stages[1].stop()
                     print(f"{number}: {scenario}: {peer} does not survive it")
