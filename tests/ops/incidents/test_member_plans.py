@@ -52,6 +52,17 @@ def follow(system, way, keys, down=(), **placeholders):
     return "\n".join(world.transcript)
 
 
+def test_a_new_replica_is_advised_only_once_the_absent_one_is_forgotten(world):
+    def kinds():
+        return [each["kind"] for each in world.run(f"doctor {primary} --json").json()["findings"]]
+
+    primary, replica = Cluster(world).shards[0]
+    replica.kill()
+    assert "down" in (found := kinds()) and "no-replica" not in found
+    world.succeed(f"cluster forget {primary} {replica}")
+    assert "down" not in (found := kinds()) and "no-replica" in found
+
+
 def quorum_of(world, kind, size=3):
     """Its primary is the first server."""
     if kind == "cluster":

@@ -32,7 +32,7 @@ from gossamer.ops.diagnosis.rules.replica_links import replication_user_step
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, has_sentinel_clients
 from gossamer.ops.diagnosis.window import Window
-from gossamer.ops.sampling.samples import ANSWERED, DEAD, PRIMARY, REPLICA, SENTINEL, NodeSample
+from gossamer.ops.sampling.samples import ANSWERED, PRIMARY, REPLICA, SENTINEL, NodeSample
 
 SHORT_BACKLOG: Final = Kind(
     "short-backlog",
@@ -155,8 +155,8 @@ def replica_risks(system: SystemWindow, primary: NodeSample) -> Iterator[Finding
 def missing_replica(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
     if any(primary.status.hears_from(address) for address in primary.status.entries):
         return  # `unreachable` reports them
-    if any(each.state not in (ANSWERED, DEAD) for each in system.shards[primary.shard]):
-        return
+    if any(each.state != ANSWERED for each in system.shards[primary.shard]):
+        return  # it may only be restarting, and its own finding says what to do
     if (system.kind == "cluster" and not primary.slots) or primary.status.guard_refuses_replicas:
         return
     if system.kind == "cluster":
