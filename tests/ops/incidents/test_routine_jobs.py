@@ -1,10 +1,12 @@
-"""What `gossamer stat` says during a planned failover or a reshard. The samples are made by hand."""
+"""What `gossamer stat` says during a planned failover, a reshard or a change of members, from made-up samples."""
 
 import pytest
 
 from gossamer.ops.sampling.samples import REPLICA
-from support.tools.made_fields import LINKED, calls, findings
-from support.tools.made_samples import node
+from gossamer.ops.screens.readings import Readings
+from gossamer.ops.screens.timeline import Timeline
+from support.tools.made_fields import LINKED, calls, examined, findings
+from support.tools.made_samples import node, sample
 
 
 @pytest.mark.parametrize("was_primary", [True, False])
@@ -41,3 +43,37 @@ def test_the_commands_of_a_reshard_make_no_hot_shard(is_moving):
             yield made
 
     assert ("hot-shard" in findings(nodes, kind="cluster")) != is_moving
+
+
+@pytest.mark.parametrize("is_reset", [True, False])
+def test_a_replica_that_is_removed_from_its_cluster_replaces_no_primary(is_reset):
+    """The primary has given its slots away, and become a replica in another shard."""
+
+    def nodes(second):
+        if not second:
+            keys = {"db0": "keys=58,expires=0,avg_ttl=0", "cluster_known_nodes": 8}
+            return node(**keys), node("b:1", REPLICA, **LINKED, **keys)
+        return node(role=REPLICA, shard=2), node("b:1", cluster_known_nodes=1 if is_reset else 8)
+
+    found = findings(nodes, range(2), "cluster")
+    assert ("came-back-empty" in found, "failover" in found) == (not is_reset, not is_reset)
+    readings, timeline = Readings(), Timeline()
+    for second in range(2):
+        timeline.add(readings.add_sample(sample(second, *nodes(second))))
+    assert any("Became the primary" in each.text for each in timeline.events()) != is_reset
+
+
+@pytest.mark.parametrize(("seconds", "severity"), [(3, "notice"), (4, "warning")])
+def test_one_answer_of_a_new_replica_shows_no_broken_link(seconds, severity):
+    def nodes(second):
+        new = node("b:1", REPLICA, **LINKED | {"master_link_status": "down"}, uptime_in_seconds=60)
+        return [node(master_replid="r"), new][: 1 + (second >= 2)]
+
+    assert findings(nodes, range(seconds))["cut-off"].severity == severity
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_a_replica_that_only_its_primary_knows_yet_is_not_missing(is_connected):
+    entry = {"connected_slaves": 1, "slave0": "ip=b,port=1,state=wait_bgsave,offset=0,lag=0"}
+    fields = entry if is_connected else {}
+    assert ("no-replica" in [each.kind for each in examined(fields, fields).findings]) != is_connected

@@ -75,6 +75,11 @@ class NodeSample:
     def is_hung(self) -> bool:
         return self.state == SLOW and self.silent_s >= PATIENCE_S and not self.is_working
 
+    @property
+    def knows_no_other_node(self) -> bool:
+        """As after CLUSTER RESET. It is then a primary, and keeps its `shard` until the next discovery."""
+        return self.number("cluster_known_nodes") == 1
+
     @cached_property
     def info(self) -> Info:
         return Info(self.fields, has_keyspace=bool(self.fields) and NO_KEYSPACE not in self.fields)

@@ -115,7 +115,7 @@ class Timeline:
                 counts = last.info.known_key_count(), node.info.known_key_count()
                 keys = "" if None in counts else ": the number of keys went from {} to {}".format(*counts)
                 yield "flush", WARNING, f"Ran {command}{keys}"
-        if (last.role, node.role) == (REPLICA, PRIMARY):
+        if (last.role, node.role) == (REPLICA, PRIMARY) and not node.knows_no_other_node:
             former = self.primaries.get((node.system, node.shard), node.address)
             yield (
                 "failover",

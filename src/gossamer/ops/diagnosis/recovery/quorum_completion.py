@@ -80,7 +80,7 @@ def is_absent_member(system: SystemWindow, node: NodeSample) -> bool:
 def attachment_steps(system: SystemWindow, members: Membership, address: str) -> list[Step]:
     """The steps for a member that is not online at its primary."""
     node = members.node_at(address)
-    is_reset = node.number("cluster_known_nodes") == 1
+    is_reset = node.knows_no_other_node
     if address in system.nodes and (is_reset or has_left(node)):
         return []  # see departed_nodes.py
     if address in members.nodes and not node.fields:

@@ -143,7 +143,7 @@ def cluster_down(system: SystemWindow) -> Iterator[Finding]:
         node
         for node in system.servers
         if system.lasts(node, lambda each: each.info.get("cluster_state") == "fail")
-        and node.number("cluster_known_nodes") != 1
+        and not node.knows_no_other_node
     ]
     if not failing or (system.sample.uncovered_slots and len(failing) == len(system.servers)):
         return

@@ -23,7 +23,7 @@ def has_left(node: NodeSample) -> bool:
     view = cluster_view(node)
     if view is None or not view.is_apart:
         return False
-    if node.number("cluster_known_nodes") == 1:
+    if node.knows_no_other_node:
         return not node.slots  # otherwise the cluster needs it back
     return view.knows_other_cluster
 

@@ -160,7 +160,7 @@ class RoleHistory:
         quorum = node.status.quorum
         if node.role == PRIMARY and quorum.is_self_electing and not quorum.is_leading:
             return  # a member that has not found its primary yet, or has not won its election
-        if node.role == PRIMARY:
+        if node.role == PRIMARY and not node.knows_no_other_node:
             shard = (node.system, node.shard)
             former = self.primaries.get(shard)
             if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:

@@ -279,7 +279,8 @@ def replacement_loss(last: NodeSample, node: NodeSample, before: KeyCount, now: 
         or is_fall(expected - now.total(), expected)
         or expected > 10 * now.total()
     )
-    if not has_lost or is_reshard or node.info.known_key_count() is None:
+    was_removed = node.knows_no_other_node and node.address != last.address
+    if not has_lost or is_reshard or was_removed or node.info.known_key_count() is None:
         return None
     event = (
         "It has restarted" if node.address == last.address else f"It has taken the place of {last.address}"

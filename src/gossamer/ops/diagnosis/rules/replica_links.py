@@ -206,6 +206,7 @@ def pending_link(system: SystemWindow, node: NodeSample) -> Finding | None:
             system, node, NOTICE, kinds.CUT_OFF, text, why, steps, variant="loading", facts=(FullSync(),)
         )
     is_new = system.has_begun(node, lambda each: each.status.is_link_down) or system.has_new_role(node.shard)
+    is_new |= len(system.window.answers_of(node)) == 1 < len(system.window.samples)  # it has just joined
     uptime_s = node.number("uptime_in_seconds")
     has_just_started = uptime_s is not None and uptime_s < FIRST_CONNECTION_S
     upstream = system.upstream_of(node)

@@ -153,8 +153,8 @@ def replica_risks(system: SystemWindow, primary: NodeSample) -> Iterator[Finding
 
 
 def missing_replica(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
-    if any(primary.status.hears_from(address) for address in primary.status.entries):
-        return  # `unreachable` reports them
+    if primary.status.entries:
+        return  # a new replica, of which the other nodes have not heard yet, or one that `unreachable` reports
     if any(each.state != ANSWERED for each in system.shards[primary.shard]):
         return  # it may only be restarting, and its own finding says what to do
     if (system.kind == "cluster" and not primary.slots) or primary.status.guard_refuses_replicas:
