@@ -3,11 +3,13 @@
     python -m campaigns.ordinary_days.run --jobs failover rolling-restart/cluster --makes valkey --keep DIRECTORY
 
 `--keep` leaves each job's logs, the reports of `doctor`, and a recording for `gossamer stat --replay`.
+Those of a failed job are always kept, by default in build/ordinary-days.
 """
 
 from __future__ import annotations
 
 import argparse
+import shutil
 import tempfile
 import time
 import traceback
@@ -17,6 +19,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from campaigns.catalog import ROOT
 from campaigns.not_run import finish, leave_out
 from campaigns.ordinary_days.jobs import JOBS, visit
 from campaigns.ordinary_days.systems import MAKES, Size, System
@@ -107,8 +110,12 @@ def main() -> None:
             folder = (arguments.keep or Path(temporary)).resolve() / "-".join(day).replace("/", "-")
             folder.mkdir(parents=True)
             outcome = play(*day, folder, Size(phase_s=arguments.phase_seconds), arguments.tools)
-        print(outcome.report, flush=True)
-        return not outcome.false_alarms and not outcome.error
+            print(outcome.report, flush=True)
+            has_passed = not outcome.false_alarms and not outcome.error
+            if not has_passed and not arguments.keep:  # a false warning may be too rare to get again
+                kept = ROOT / "build" / "ordinary-days" / f"{folder.name}-{time.time():.0f}"
+                print(f"  its files are in {shutil.move(folder, kept)}", flush=True)
+        return has_passed
 
     with ThreadPoolExecutor(arguments.parallel) as pool:
         passed = sum(pool.map(passes, days))
