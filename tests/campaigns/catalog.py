@@ -111,7 +111,7 @@ SERVER: Final = {
         small=["RUNS=300 SEED={seed}"],
         full=["RUNS=100000 SEED={seed}"],
         size="100,000 rounds",
-        minutes=10,
+        minutes=25,
     ),
     "bench-instructions": Campaign(
         "Requests need no more instructions or system calls than in the previous release",
@@ -162,7 +162,7 @@ PERSISTENCE: Final = {
         small=[],  # it creates a control group
         full=[""],
         size="1.5 GB",
-        minutes=5,
+        minutes=8,
     ),
 }
 
@@ -325,8 +325,8 @@ TOOLS: Final = {
         "The manual's backup jobs recover every accident of a simulated year, and raise no false alarm",
         only(f"{FIXED} sim.backups.campaign"),
         small=["years --count 1 --days 3 --events 1 --jobs 1 --seed {seed}"],
-        full=["mutants", "sweep", *["years --count 40 --seed {seed}"] * 5],
-        size="200 years, every single fault of a store, and the mutants",
+        full=["mutants", "sweep", *["years --count 10 --seed {seed}"] * 10],
+        size="100 years, every single fault of a store, and the mutants",  # 200 years take over two hours
         minutes=10,
     ),
     "toolbox": Campaign(

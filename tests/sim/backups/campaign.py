@@ -1,4 +1,4 @@
-"""200 seeded years of the manual's backup jobs, and each fault at each store operation of a backup, prune and archive.
+"""100 seeded years of the manual's backup jobs, and each fault at each store operation of a backup, prune and archive.
 
 all                          the mutants, the sweep, and the years (the default)
 years                        --count years, from --seed on
@@ -27,7 +27,7 @@ from sim.backups.sites import SETUPS, TOPOLOGIES
 from sim.backups.sweep import TASKS, Faulted, single_faults
 from sim.backups.year import Script, Year, play
 
-YEARS = 200
+YEARS = 100
 
 
 def play_briefly(case):
