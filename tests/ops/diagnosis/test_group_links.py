@@ -65,5 +65,15 @@ def test_a_member_that_is_down_or_has_just_returned_is_no_fault_of_a_link():
     assert not reported(healthy(), broken())[0]
 
 
+def test_the_first_answer_after_a_restart_shows_no_fault_of_a_link():
+    def with_restarted_member():
+        nodes = broken()
+        nodes[1].fields["run_id"] = "new"
+        return nodes
+
+    assert not reported(healthy(), healthy(), with_restarted_member())[0]
+    assert reported(healthy(), with_restarted_member(), with_restarted_member())[0]
+
+
 def test_with_an_older_member_the_answer_is_unknown():
     assert reported([*healthy()[:2], member("c:1", is_old=True)]) == ([], [])

@@ -2,11 +2,14 @@
 
 import pytest
 
+from gossamer.ops.diagnosis.evidence import Evidence
+from gossamer.ops.doctor.collection import Collection
+from gossamer.ops.doctor.examination import examine
 from gossamer.ops.sampling.samples import REPLICA
 from gossamer.ops.screens.readings import Readings
 from gossamer.ops.screens.timeline import Timeline
 from support.tools.made_fields import LINKED, calls, examined, findings
-from support.tools.made_samples import node, sample
+from support.tools.made_samples import down, node, sample
 
 
 @pytest.mark.parametrize("was_primary", [True, False])
@@ -77,3 +80,25 @@ def test_a_replica_that_only_its_primary_knows_yet_is_not_missing(is_connected):
     entry = {"connected_slaves": 1, "slave0": "ip=b,port=1,state=wait_bgsave,offset=0,lag=0"}
     fields = entry if is_connected else {}
     assert ("no-replica" in [each.kind for each in examined(fields, fields).findings]) != is_connected
+
+
+@pytest.mark.parametrize("has_slots", [True, False])
+def test_a_former_primary_that_restarts_is_no_missing_replica(has_slots):
+    def made(second):
+        primary, absent = node(), down("b:1", shard=2)
+        primary.slots, absent.slots = [(0, 99)], [(100, 16383)] * has_slots
+        found = sample(second, primary, absent)
+        found.systems[0].kind = "cluster"
+        return found
+
+    kinds = [each.kind for each in examine(Collection([made(0), made(2)], Evidence())).findings]
+    assert ("no-replica" in kinds) == has_slots
+
+
+@pytest.mark.parametrize("state", ["starting", "leading"])
+def test_a_member_that_starts_has_not_become_the_primary(state):
+    readings, timeline = Readings(), Timeline()
+    members = node(role=REPLICA, group_state="following"), node(run_id="new", group_state=state)
+    for second, member in enumerate(members):
+        timeline.add(readings.add_sample(sample(second, member)))
+    assert any("Became the primary" in each.text for each in timeline.events()) == (state == "leading")

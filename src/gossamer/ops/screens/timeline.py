@@ -115,7 +115,10 @@ class Timeline:
                 counts = last.info.known_key_count(), node.info.known_key_count()
                 keys = "" if None in counts else ": the number of keys went from {} to {}".format(*counts)
                 yield "flush", WARNING, f"Ran {command}{keys}"
-        if (last.role, node.role) == (REPLICA, PRIMARY) and not node.knows_no_other_node:
+        is_starting_member = node.status.quorum.is_self_electing and node.info.has_restarted_since(last.info)
+        if (last.role, node.role) == (REPLICA, PRIMARY):
+            if node.knows_no_other_node or (is_starting_member and not node.status.quorum.is_leading):
+                return  # it only follows no primary
             former = self.primaries.get((node.system, node.shard), node.address)
             yield (
                 "failover",

@@ -252,4 +252,4 @@ def is_lasting(system: SystemWindow, link: BrokenLink) -> bool:
     def is_broken(answer: NodeSample) -> bool:
         return any(str(each.address) == link.target for each in answer.status.quorum.unconnectable())
 
-    return not system.has_begun(system.nodes[link.source], is_broken)
+    return system.lasts(system.nodes[link.source], is_broken)

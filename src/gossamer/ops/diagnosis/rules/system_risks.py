@@ -155,8 +155,11 @@ def replica_risks(system: SystemWindow, primary: NodeSample) -> Iterator[Finding
 def missing_replica(system: SystemWindow, primary: NodeSample) -> Iterator[Finding]:
     if primary.status.entries:
         return  # a new replica, of which the other nodes have not heard yet, or one that `unreachable` reports
-    if any(each.state != ANSWERED for each in system.shards[primary.shard]):
-        return  # it may only be restarting, and its own finding says what to do
+    # An absent one may only be restarting, and has its own finding. If it stopped right after a failover, a cluster
+    # still lists it as a primary without slots.
+    absent = [each for each in system.nodes.values() if each.state != ANSWERED]
+    if any(each.shard == primary.shard or (each.role == PRIMARY and not each.slots) for each in absent):
+        return
     if (system.kind == "cluster" and not primary.slots) or primary.status.guard_refuses_replicas:
         return
     if system.kind == "cluster":
