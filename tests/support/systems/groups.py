@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -150,8 +151,15 @@ class GroupOfProcesses:
             self.wait_until_whole()
 
     def wait(self, find: Any, what: str) -> Any:
+        """A member closes its clients when it loses the primary or its link, so that means "not yet"."""
+
+        def found() -> Any:
+            with contextlib.suppress(ConnectionError):
+                return find()
+            return None
+
         try:
-            return wait_until(find, what=what)
+            return wait_until(found, what=what)
         except AssertionError as error:
             raise AssertionError(f"{error}\n{self.logs()}") from None
 
