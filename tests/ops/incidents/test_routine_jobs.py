@@ -95,6 +95,22 @@ def test_a_former_primary_that_restarts_is_no_missing_replica(has_slots):
     assert ("no-replica" in kinds) == has_slots
 
 
+def test_a_member_that_starts_empty_replaces_the_primary_only_once_it_is_elected():
+    def nodes(second):
+        keys = {"db0": "keys=58,expires=0,avg_ttl=0"}
+        if not second:
+            return node(group_state="leading", **keys), node("b:1", REPLICA, group_state="following", **keys)
+        return down("a:1"), node("b:1", run_id="new", group_state="starting" if second < 2 else "leading")
+
+    assert not {"came-back-empty", "failover"} & set(findings(nodes, range(2)))
+    assert {"came-back-empty", "failover"} <= set(findings(nodes, range(3)))
+    readings, timeline = Readings(), Timeline()
+    for second in range(3):
+        timeline.add(readings.add_sample(sample(second, *nodes(second))))
+    failovers = [each.text for each in timeline.events() if each.kind == "failover"]
+    assert failovers == ["Became the primary in place of a:1"]
+
+
 @pytest.mark.parametrize("state", ["starting", "leading"])
 def test_a_member_that_starts_has_not_become_the_primary(state):
     readings, timeline = Readings(), Timeline()

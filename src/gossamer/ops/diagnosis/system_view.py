@@ -40,6 +40,7 @@ class SystemWindow:
         self.nodes = {node.address: node for node in window.latest.nodes if node.system == system.name}
         self.servers = [node for node in self.nodes.values() if node.fields and node.role != SENTINEL]
         self.sentinels = [node for node in self.nodes.values() if node.fields and node.role == SENTINEL]
+        self.absent = [node for node in self.nodes.values() if not node.fields]
         self.shards: dict[int, list[NodeSample]] = {}
         for node in self.nodes.values():
             if node.role != SENTINEL:

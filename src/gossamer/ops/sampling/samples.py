@@ -77,8 +77,19 @@ class NodeSample:
 
     @property
     def knows_no_other_node(self) -> bool:
-        """As after CLUSTER RESET. It is then a primary, and keeps its `shard` until the next discovery."""
+        """As after CLUSTER RESET. It keeps its `shard` until the next discovery."""
         return self.number("cluster_known_nodes") == 1
+
+    @property
+    def is_acting_primary(self) -> bool:
+        """Whether it has answered as the primary of its shard.
+
+        INFO gives that role to every server that replicates no other. So it also gives it to a cluster node that was
+        reset, and to a group's member that has not won an election.
+        """
+        if not self.fields or self.role != PRIMARY or (self.knows_no_other_node and not self.slots):
+            return False
+        return self.status.quorum.is_leading or not self.status.quorum.is_self_electing
 
     @cached_property
     def info(self) -> Info:

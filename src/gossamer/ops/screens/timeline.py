@@ -93,10 +93,10 @@ class Timeline:
         self.primaries = {shard: address for shard, address in self.primaries.items() if shard in shards}
         for node in sample.nodes:
             last = before.get(node.address)
-            if node.fields and node.role == PRIMARY:
+            if node.is_acting_primary:
                 shard = (node.system, node.shard)
                 former = self.answers.get(self.primaries.get(shard, ""))
-                if former is None or REPLICA in (former.role, last and last.role):
+                if former is None or not former.is_acting_primary or (last and not last.is_acting_primary):
                     self.primaries[shard] = node.address
 
     def differences(self, last: NodeSample, node: NodeSample) -> Iterator[tuple[str, str, str]]:
@@ -115,18 +115,12 @@ class Timeline:
                 counts = last.info.known_key_count(), node.info.known_key_count()
                 keys = "" if None in counts else ": the number of keys went from {} to {}".format(*counts)
                 yield "flush", WARNING, f"Ran {command}{keys}"
-        is_starting_member = node.status.quorum.is_self_electing and node.info.has_restarted_since(last.info)
-        if (last.role, node.role) == (REPLICA, PRIMARY):
-            if node.knows_no_other_node or (is_starting_member and not node.status.quorum.is_leading):
-                return  # it only follows no primary
+        if node.is_acting_primary and not last.is_acting_primary:
             former = self.primaries.get((node.system, node.shard), node.address)
-            yield (
-                "failover",
-                WARNING,
-                "Became the primary"
-                if former == node.address
-                else f"Became the primary in place of {former}",
-            )
+            if former != node.address:
+                yield "failover", WARNING, f"Became the primary in place of {former}"
+            elif last.role == REPLICA:
+                yield "failover", WARNING, "Became the primary"
         elif (last.role, node.role) == (PRIMARY, REPLICA):
             yield "failover", NOTICE, "Became a replica"
 

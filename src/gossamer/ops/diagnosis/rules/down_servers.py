@@ -157,10 +157,9 @@ class RoleHistory:
         self.failovers = [each for each in self.failovers if sample.at - each.since < REMEMBER_S]
 
     def note_role(self, node: NodeSample, now: float) -> None:
-        quorum = node.status.quorum
-        if node.role == PRIMARY and quorum.is_self_electing and not quorum.is_leading:
-            return  # a member that has not found its primary yet, or has not won its election
-        if node.role == PRIMARY and not node.knows_no_other_node:
+        if node.role == PRIMARY:
+            if not node.is_acting_primary:
+                return
             shard = (node.system, node.shard)
             former = self.primaries.get(shard)
             if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:

@@ -279,8 +279,7 @@ def replacement_loss(last: NodeSample, node: NodeSample, before: KeyCount, now: 
         or is_fall(expected - now.total(), expected)
         or expected > 10 * now.total()
     )
-    was_removed = node.knows_no_other_node and node.address != last.address
-    if not has_lost or is_reshard or was_removed or node.info.known_key_count() is None:
+    if not has_lost or is_reshard or node.info.known_key_count() is None:
         return None
     event = (
         "It has restarted" if node.address == last.address else f"It has taken the place of {last.address}"
@@ -342,6 +341,10 @@ class LostData:
             primaries = [
                 node for node in nodes if node.role == PRIMARY and node.fields and not node.status.is_loading
             ]
+            if known := self.shards.get(name):
+                primaries = [
+                    node for node in primaries if node.is_acting_primary or node.address == known.last.address
+                ]
             if primaries:
                 # After a failover, the former primary may return empty before it is demoted.
                 primary = max(primaries, key=lambda node: node.info.known_key_count() or 0)

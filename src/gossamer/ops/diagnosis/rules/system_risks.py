@@ -32,7 +32,7 @@ from gossamer.ops.diagnosis.rules.replica_links import replication_user_step
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.diagnosis.system_view import SystemWindow, has_sentinel_clients
 from gossamer.ops.diagnosis.window import Window
-from gossamer.ops.sampling.samples import ANSWERED, PRIMARY, REPLICA, SENTINEL, NodeSample
+from gossamer.ops.sampling.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
 
 SHORT_BACKLOG: Final = Kind(
     "short-backlog",
@@ -157,8 +157,9 @@ def missing_replica(system: SystemWindow, primary: NodeSample) -> Iterator[Findi
         return  # a new replica, of which the other nodes have not heard yet, or one that `unreachable` reports
     # An absent one may only be restarting, and has its own finding. If it stopped right after a failover, a cluster
     # still lists it as a primary without slots.
-    absent = [each for each in system.nodes.values() if each.state != ANSWERED]
-    if any(each.shard == primary.shard or (each.role == PRIMARY and not each.slots) for each in absent):
+    if any(
+        each.shard == primary.shard or (each.role == PRIMARY and not each.slots) for each in system.absent
+    ):
         return
     if (system.kind == "cluster" and not primary.slots) or primary.status.guard_refuses_replicas:
         return
