@@ -39,6 +39,12 @@ def test_a_seed_is_deterministic() -> None:
     assert "all faults are over" in first.stdout
 
 
+@pytest.mark.processes
+def test_the_backlogs_file_may_stay_for_a_reader_that_has_just_lost_its_link() -> None:
+    trace = run_campaign("--seed", "889900326").stdout
+    assert "all faults are over" in trace and "BROKEN" not in trace
+
+
 @pytest.mark.interpreted
 @pytest.mark.sample(1)
 @pytest.mark.parametrize("name", QUICK_TO_DETECT)

@@ -10,6 +10,7 @@ The rules, besides those of run.py:
 from __future__ import annotations
 
 from gossamer.replication.primary_link import CONNECTED
+from gossamer.replication.replicas import RECONNECT_US
 from sim.replication.backlog_disk import BOUND_BYTES, FAULTS, HARD_BYTES, SOFT_BYTES, SOFT_S, BacklogDisk
 from sim.replication.run import Run
 from sim.replication.simulator import Node
@@ -117,6 +118,9 @@ class LaggingRun(Run):
 
     def heal(self) -> None:
         super().heal()
+        # A replica that has lost its link while it read from the file has this long to ask for it again.
+        if any(node.backlog_disk.files for node in self.simulator.nodes):
+            self.pass_ms(RECONNECT_US // 1000)
         for node in self.simulator.nodes:
             self.simulator.count("chunks read from disk", node.backlog_disk.reads)
             if node.backlog_disk.files:
