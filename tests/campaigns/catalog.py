@@ -81,8 +81,14 @@ SERVER: Final = {
             "command-page": "conformance.command_page",
         },
         small=["sequences --sequences 1 --group strings --seed {seed}"],
-        full=["sequences --sequences 300 --seed {seed}", "GOSSAMER_EXAMPLES=1000 SEED={seed} properties"],
-        size="300 sequences for each command group and release; 1,000 examples of each property",
+        # A thousand examples of every property take over seven hours. `sequences` does the work of the ignored file.
+        full=[
+            "sequences --sequences 300 --seed {seed}",
+            "GOSSAMER_EXAMPLES=1000 SEED={seed} TESTS=tests/conformance/test_argument_edges.py properties",
+            "GOSSAMER_EXAMPLES=100 SEED={seed} properties --ignore=tests/conformance/test_differential.py",
+        ],
+        size="300 sequences for each command group and release; the edge values in 10 calls of each command; "
+        "100 examples of each other property",
         minutes=30,
         needs_peers=True,
     ),

@@ -12,6 +12,7 @@ import json
 import os
 import random
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from conformance.conftest import Pair
 from conformance.differential import Target, carry_out, content_differences, show_argv, step_differs
 from conformance.releases import RELEASES
 from gossamer.engine.observation import command_docs
+from support.variables import SEED
 
 pytestmark = pytest.mark.peers
 
@@ -47,6 +49,7 @@ LEFT_OUT = {
 }  # fmt: skip
 OPEN_CONTENT = (b"spop", b"xadd")  # what is left is chance's, and the clock's
 RANDOM_MANY = {"srandmember", "hrandfield", "zrandmember"}  # a huge negative count asks for as many elements
+OVERFLOWING_COUNT = b"-9223372036854775807"  # doubled in 64 bits, it is 2
 TIMES = {"seconds", "milliseconds", "unix-time-seconds", "unix-time-milliseconds", "ttl"}
 
 KEYS = [b"string", b"number", b"list", b"set", b"ints", b"hash", b"zset", b"stream", b"geo", b"hll", b"none"]
@@ -207,6 +210,15 @@ def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
     ]
 
 
+def is_listed_difference(call: tuple[bytes, ...], compat: str) -> bool:
+    """The two ways in which HSETEX differs on purpose; see "Known differences" in the manual."""
+    if call[0] != b"hsetex":
+        return False
+    if compat.startswith("redis:"):
+        return not {b"NX", b"XX", b"nx", b"xx"}.isdisjoint(call)
+    return (b"FIELDS", OVERFLOWING_COUNT) in pairwise(call)
+
+
 def asks_for_short_idleness(call: tuple[bytes, ...]) -> bool:
     """Whether a message has been idle for a few milliseconds depends on the moment."""
     return len(call) > 4 and call[4].isdigit() and 0 < int(call[4]) < 1000
@@ -251,13 +263,29 @@ def test_every_edge_of_every_argument_is_answered_as_by_the_real_server(compat: 
     tried = 0
     for name in names:
         ours, theirs = targets(compat)
-        calls = sequence_of(random.Random(name if not CAMPAIGN else None), name)
+        calls = sequence_of(random.Random(f"{name} {SEED}" if CAMPAIGN else name), name)
+        calls = [call for call in calls if not is_listed_difference(call, compat)]
         tried += len(calls)
         found = differences(ours, theirs, calls)
         if found:
             story.append(f"{name}: {len(found)} of {len(calls)}\n    " + "\n    ".join(found[:4]))
     print(f"{compat}: {len(names)} commands, {tried} calls")
     assert not story, f"{len(story)} of {len(names)} commands\n" + "\n".join(story)
+
+
+@pytest.mark.parametrize(
+    ("compat", "call", "refusing"),
+    [
+        ("redis:8.8", (b"HSETEX", b"new", b"NX", b"FIELDS", b"1", b"f", b"v"), "peer"),
+        ("valkey:9.1", (b"HSETEX", b"new", b"FIELDS", OVERFLOWING_COUNT, b"f", b"v"), "gossamer"),
+    ],
+)
+def test_the_listed_differences_of_hsetex_still_exist(compat, call, refusing, servers):
+    for kind in ("peer", "gossamer"):
+        with servers.get(kind, compat).client() as client:
+            client.call("DEL", "new")
+            assert client.call(*call).is_error == (kind == refusing)
+            assert client.call("EXISTS", "new").plain() == (kind != refusing)
 
 
 @pytest.mark.peers

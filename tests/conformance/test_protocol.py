@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import random
-import time
 
 import pytest
 
@@ -13,6 +12,7 @@ from conformance.conftest import Pair
 from conformance.differential import Target
 from conformance.releases import RELEASES
 from fuzz.parser_fuzz import mutate
+from support.variables import SEED
 from support.wire import Reply, encode
 
 pytestmark = pytest.mark.peers
@@ -81,7 +81,7 @@ def test_a_line_without_an_end_is_refused_alike(number: int, compat: str, target
 @pytest.mark.parametrize("compat", RELEASES)
 def test_damaged_pipelines_are_answered_alike(compat: str, targets: Pair, all_cases: bool) -> None:
     ours, theirs = targets(compat)
-    seed = int(time.time()) if "GOSSAMER_EXAMPLES" in os.environ else 1
+    seed = SEED if "GOSSAMER_EXAMPLES" in os.environ else 1
     rng = random.Random(seed)
     words = [b"PING", b"echo", b"SET", b"k", b"v", b"GET", b"x y", b"", b"\r\n"]
     for _ in range(int(os.environ.get("GOSSAMER_EXAMPLES", 150 if all_cases else 50))):
