@@ -27,9 +27,15 @@ sys.exit(main())
 @pytest.fixture
 def links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A directory with all links."""
-    (tmp_path / "gossamer").write_text(SCRIPT)
-    (tmp_path / "gossamer").chmod(0o755)
-    monkeypatch.setattr(sys, "executable", str(tmp_path / "python"))
+    program = tmp_path / "bin/gossamer"
+    program.parent.mkdir()
+    program.write_text(SCRIPT)
+    program.chmod(0o755)
+    # As after `pip install --user`: the command is not beside the interpreter.
+    record = tmp_path / "site-packages/gossamer-0.dist-info/RECORD"
+    record.parent.mkdir(parents=True)
+    record.write_text("gossamer/__init__.py,,\n../bin/gossamer,,\n")
+    monkeypatch.syspath_prepend(record.parents[1])
     directory = tmp_path / "links"
     assert main(["link", "--legacy", str(directory)]) == main(["link", "--valkey", str(directory)]) == 0
     return directory
@@ -73,6 +79,16 @@ def test_a_symlink_starts_the_server_that_its_name_selects(
             process.terminate()
 
 
+def test_links_point_to_where_the_installer_has_put_the_command(links: Path) -> None:
+    assert os.readlink(links / "redis-server") == str(links.parent / "bin/gossamer")
+
+
+def test_without_an_installers_record_the_command_is_beside_the_interpreter(links: Path) -> None:
+    (links.parent / "site-packages/gossamer-0.dist-info/RECORD").unlink()
+    assert main(["link", str(links.parent / "other")]) == 0
+    assert os.readlink(links.parent / "other/redis-server") == str(Path(sys.executable).parent / "gossamer")
+
+
 def test_symlinks_are_recreated_but_nothing_else_is_replaced(
     links: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -104,5 +120,5 @@ def test_a_link_named_rdb_is_the_program_of_rdbtools(links: Path) -> None:
 
 @pytest.mark.processes
 def test_gossamer_server_reports_its_version_as_redis_server_does(links: Path) -> None:
-    (links / "gossamer-server").symlink_to(links.parent / "gossamer")
+    (links / "gossamer-server").symlink_to(links.parent / "bin/gossamer")
     assert said(links / "gossamer-server", "--version") == said(links / "redis-server", "--version")

@@ -28,7 +28,16 @@ def quote_word(word: str) -> str:
 
 
 def installed_command(name: str) -> Path:
-    """Where pip puts a command of this Python's packages."""
+    """Where one of Gossamer's commands is installed.
+
+    The installer's record says so. That is not beside the interpreter after `pip install --user`, nor with Debian's.
+    """
+    from importlib import metadata
+
+    with suppress(metadata.PackageNotFoundError):
+        for file in metadata.files("gossamer") or ():
+            if file.name in (name, f"{name}.exe"):
+                return Path(os.path.abspath(str(file.locate())))
     if sys.platform == "win32":
         import sysconfig
 
