@@ -306,6 +306,8 @@ class Process:
             and slot not in state.migrating
             and state.handover_of(slot) is None
             and self.simulator.now >= self.held_until_ms
+            # As with safe-start-guard. Without it, the first write discards the data of a replica that is down.
+            and not (self.is_guarded() and state.myself.replicas)
         )
 
     def write(self, slot: int, number: int) -> Version:
