@@ -206,17 +206,16 @@ def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
         and not (name in ("xclaim", "xautoclaim") and asks_for_short_idleness(call))
         and not shows_the_order_of_a_set(call)
         and not lacks_fields_keyword(call)  # Valkey 9.1.0 runs these, and would have other data afterwards
-        and call[:2] != (b"hgetex", b"FIELDS")  # where it takes the key for the keyword
     ]
 
 
 def is_listed_difference(call: tuple[bytes, ...], compat: str) -> bool:
-    """The two ways in which HSETEX differs on purpose; see "Known differences" in the manual."""
-    if call[0] != b"hsetex":
-        return False
+    """The ways in which HSETEX and HGETEX differ on purpose; see "Known differences" in the manual."""
     if compat.startswith("redis:"):
-        return not {b"NX", b"XX", b"nx", b"xx"}.isdisjoint(call)
-    return (b"FIELDS", OVERFLOWING_COUNT) in pairwise(call)
+        return call[0] == b"hsetex" and not {b"NX", b"XX", b"nx", b"xx"}.isdisjoint(call)
+    if call[0] in (b"hsetex", b"hgetex") and call[1:] and call[1].upper() == b"FIELDS":
+        return True  # Valkey takes the key for the keyword
+    return call[0] == b"hsetex" and (b"FIELDS", OVERFLOWING_COUNT) in pairwise(call)
 
 
 def asks_for_short_idleness(call: tuple[bytes, ...]) -> bool:
@@ -278,14 +277,15 @@ def test_every_edge_of_every_argument_is_answered_as_by_the_real_server(compat: 
     [
         ("redis:8.8", (b"HSETEX", b"new", b"NX", b"FIELDS", b"1", b"f", b"v"), "peer"),
         ("valkey:9.1", (b"HSETEX", b"new", b"FIELDS", OVERFLOWING_COUNT, b"f", b"v"), "gossamer"),
+        ("valkey:9.1", (b"HSETEX", b"FIELDS", b"2", b"f", b"v", b"g", b"w"), "gossamer"),
     ],
 )
 def test_the_listed_differences_of_hsetex_still_exist(compat, call, refusing, servers):
     for kind in ("peer", "gossamer"):
         with servers.get(kind, compat).client() as client:
-            client.call("DEL", "new")
+            client.call("DEL", call[1])
             assert client.call(*call).is_error == (kind == refusing)
-            assert client.call("EXISTS", "new").plain() == (kind != refusing)
+            assert client.call("EXISTS", call[1]).plain() == (kind != refusing)
 
 
 @pytest.mark.peers
