@@ -185,6 +185,49 @@ def in_order_of_names(stream: Sequence[Effect]) -> list[Effect]:
     return result[:-1]
 
 
+def is_of_group(effect: Effect, subcommand: bytes, key_and_group: Sequence[bytes]) -> bool:
+    return effect.argv[:4] == (b"XGROUP", subcommand, *key_and_group)
+
+
+def without_entries_read(stream: Sequence[Effect]) -> list[Effect]:
+    """The stream as Redis 7.2 sends it: without the SETID after a group's read, so a replica's `lag` is wrong."""
+    result: list[Effect] = []
+    for effect in stream:
+        last = result[-1].argv if result else ()
+        if last[:1] == (b"XCLAIM",) and is_of_group(effect, b"SETID", last[1:3]):
+            if effect.argv[4:6] == (last[-1], b"ENTRIESREAD"):
+                continue
+        if effect is END and result[-2] is BEGIN:  # a single command needs no transaction
+            del result[-2]
+        else:
+            result.append(effect)
+    return result
+
+
+def in_order_of_redis_8(stream: Sequence[Effect]) -> list[Effect]:
+    """The stream without what a SETID of the same transaction makes irrelevant.
+
+    Redis 8.8 gives the XCLAIMs of a group's read the former LASTID, and creates a consumer after the SETID.
+    """
+    result: list[Effect] = []
+    for effect in stream:
+        result.append(effect)
+        group = effect.argv[2:4]
+        if not is_of_group(effect, b"SETID", group):
+            continue
+        index = len(result) - 2
+        while index >= 0 and (claim := result[index]).argv[:3] == (b"XCLAIM", *group):
+            result[index] = Effect(claim.database, claim.argv[:-1])
+            index -= 1
+        if len(result) > 1 and is_of_group(result[-2], b"CREATECONSUMER", group):
+            result[-2], result[-1] = effect, result[-2]
+    return result
+
+
+# Gossamer propagates XREADGROUP as Redis 7.4 and Valkey do, also in these modes.
+GROUP_READS = {"redis:7.2": without_entries_read, "redis:8.8": in_order_of_redis_8}
+
+
 def play(target: Target, group: Group, steps: Sequence[Step]) -> None:
     """Carry the steps out, up to the end of their clients."""
     clients: list[Client] = [target.connect() for _ in range(group.clients)]
@@ -202,6 +245,7 @@ class Listening:
     """Gossamer in this process and a real server, both listened to."""
 
     def __init__(self, compat: str) -> None:
+        self.compat = compat
         self.directory_before = os.getcwd()  # a server in process changes to its own
         self.peer = ServerProcess(PROGRAMS[compat], AOF_OPTIONS)
         self.theirs: Target = ProcessTarget(self.peer, compat)
@@ -234,5 +278,7 @@ class Listening:
         names = {step.argv[0].upper() for step in steps if step.argv}
         if b"SCAN" in names:
             ours, theirs = in_order_of_names(ours), in_order_of_names(theirs)
+        if b"XREADGROUP" in names and (normalized := GROUP_READS.get(self.compat)):
+            ours, theirs = normalized(ours), normalized(theirs)
         story = stream_difference(ours, theirs, b"SPOP" in names)
         assert story is None, f"{story}\nafter\n{show_steps(steps)}"

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
-from conformance.arguments import Group, Snippet
+from conformance.arguments import Group, Snippet, Step
 from conformance.catalog import load
 from conformance.propagation import Effect, Listening
 from conformance.propagation_groups import DATA_GROUPS, FORMS_GROUP, SERVED_GROUP
@@ -56,6 +56,26 @@ def test_random_sequences_propagate_like_the_real_server(listening: Listening, n
 @pytest.mark.parametrize("group", [FORMS_GROUP, SERVED_GROUP], ids=lambda group: str(group.name))
 def test_server_initiated_changes_propagate_like_the_real_server(listening: Listening, group: Group) -> None:
     check(listening, group)
+
+
+@pytest.mark.parametrize("options", ["", "COUNT 1", "NOACK"])
+def test_the_read_of_a_consumer_group_gives_a_real_replica_the_same_group(
+    listening: Listening, options: str
+) -> None:
+    """Short random sequences seldom get as far as a successful read."""
+    read = f"XREADGROUP GROUP g c {options} STREAMS a >"
+    lines = ["XADD a 1-1 f v", "XADD a 2-1 f v", "XGROUP CREATE a g 0", read, "XADD a 3-1 f v", read]
+    steps = [Step(tuple(line.encode().split())) for line in lines]
+    listening.assert_same_streams(FORMS_GROUP, [Snippet(tuple(steps))])
+
+    effects, _ = listening.streams(FORMS_GROUP, steps)
+    real = listening.theirs.control()
+    queries = [("XINFO", "GROUPS", "a"), ("XPENDING", "a", "g")]
+    expected = real.pipeline(queries)
+    real.pipeline([("FLUSHALL",), *(effect.argv for effect in effects)])
+    # In the mode of Redis 7.0, as in that release, a replica does not learn how many entries were read.
+    first = 1 if listening.compat == "redis:7.0" else 0
+    assert real.pipeline(queries)[first:] == expected[first:]
 
 
 KEYS = [b"key:%d" % number for number in range(5)]
