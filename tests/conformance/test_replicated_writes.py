@@ -43,7 +43,13 @@ def data_of(server):
     return data
 
 
-def check(primary, replica, script, group, all_cases):
+def repeats_an_expiry(argv):
+    """Redis 8.8.0 and Valkey 9.1.0 propagate such an MSETEX in a form that even their own replicas refuse."""
+    words = [word.upper() for word in argv]
+    return words[:1] == [b"MSETEX"] and any(words.count(unit) > 1 for unit in (b"EX", b"PX", b"EXAT"))
+
+
+def check(primary, replica, script, group, all_cases, is_left_out=lambda argv: False):
     with primary.client(timeout_s=60) as client, replica.client() as follower:
         follower.call("REPLICAOF", "127.0.0.1", primary.port)
         wait_until(lambda: b"master_link_status:up" in follower.call("INFO").raw, 60, "the link")
@@ -68,11 +74,12 @@ def check(primary, replica, script, group, all_cases):
         @given(load(group).sequences())
         def run(snippets):
             requests = [step.argv for part in snippets for step in part.steps if step.client == 0]
+            requests = [argv for argv in requests if not is_left_out(argv)]
             client.pipeline(requests)
             compare(requests)
 
         run()
-        assert b"unexpected_error_replies:0" in follower.call("INFO", "stats").raw
+        assert b"unexpected_error_replies:0" in follower.call("INFO", "stats").raw, replica.log_tail()
 
 
 @pytest.mark.parametrize(
@@ -97,7 +104,18 @@ def test_a_primary_sends_only_what_its_release_has(compat, peer, script, group, 
 )
 def test_a_replica_with_default_settings_applies_the_writes_of_any_release(peer, script, group, all_cases):
     with start_peer(peer, *AT_ONCE) as primary, start_gossamer("redis:7.2") as replica:
-        check(primary, replica, script, group, all_cases)
+        check(primary, replica, script, group, all_cases, repeats_an_expiry)
+
+
+@pytest.mark.parametrize("peer", ["redis:8.8", "valkey:9.1"])
+def test_a_replica_syncs_again_after_an_msetex_that_its_primary_has_propagated_wrongly(peer):
+    with start_peer(peer, *AT_ONCE) as primary, start_gossamer("redis:7.2") as replica:
+        replica.call("REPLICAOF", "127.0.0.1", primary.port)
+        primary.call("SET", "first", 1)
+        wait_until(lambda: replica.call("GET", "first").plain() == b"1")
+        assert primary.call("MSETEX", 1, "key", "value", "EX", 100, "EX", 200).plain() == 1
+        wait_until(lambda: replica.call("GET", "key").plain() == b"value")
+        assert data_of(replica) == data_of(primary)
 
 
 def test_a_newer_payload_is_propagated_in_the_version_of_the_release(servers):
