@@ -56,7 +56,8 @@ class Round:
         self.start_runs()
         self.load.start()
         self.load.begin_period()
-        assert self.active.new_full_syncs(), "the servers' logs do not show the first copy as a full sync"
+        # A server logs that only once its child process has ended, which may be after the tool has all keys.
+        wait_until(self.active.new_full_syncs, what="a server's log line about the first copy's full sync")
 
     def close(self) -> None:
         with ExitStack() as stack:
