@@ -30,7 +30,7 @@ def quote_word(word: str) -> str:
 def installed_command(name: str) -> Path:
     """Where one of Gossamer's commands is installed.
 
-    The installer's record says so. That is not beside the interpreter after `pip install --user`, nor with Debian's.
+    The installer's record says so. It is not beside the interpreter in a user's installation, nor with Debian's.
     """
     from importlib import metadata
 
