@@ -81,7 +81,7 @@ SERVER: Final = {
             "command-page": "conformance.command_page",
         },
         small=["sequences --sequences 1 --group strings --seed {seed}"],
-        # A thousand examples of every property take over seven hours. `sequences` does the work of the ignored file.
+        # A thousand examples of every property would take hours. `sequences` does the work of the ignored file.
         full=[
             "sequences --sequences 300 --seed {seed}",
             "GOSSAMER_EXAMPLES=1000 SEED={seed} TESTS=tests/conformance/test_argument_edges.py properties",
@@ -274,7 +274,7 @@ FAILOVER: Final = {
 
 CLUSTER: Final = {
     "clusters": Campaign(
-        "Simulated clusters keep one owner for each slot, and their confirmed writes",
+        "Simulated clusters keep one owner for each slot and, with `safe-start-guard`, their confirmed writes",
         {
             "histories": f"{SOURCES} sim.compiled sim.cluster.campaign",
             "mutants": f"{SOURCES} sim.cluster.mutants",
