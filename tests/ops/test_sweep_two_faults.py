@@ -153,6 +153,18 @@ def test_the_copy_cannot_rule_out_a_loss_after_a_failover_and_a_restart_of_the_s
     assert "has a new replication history" in check("standby-copying-replicas", *faults, seed=3571).transcript
 
 
+def test_a_target_gives_up_its_import_as_soon_as_the_source_has_crashed():
+    crash = "crash:a0@a0 logs Slot migration state transition connecting snapshotting#1"
+    result = check("reshard", crash, "isolate:a1@iteration#2", seed=307700494)
+    assert "waiting-for-paused" not in result.transcript and statuses(result, "cluster reshard") == [1, 0]
+
+
+def test_a_switchover_copies_again_after_two_failovers_between_its_connections():
+    faults = "failover:a0@a0 protect#1", "failover:a2@iteration#442"
+    result = check("standby-sentinel-group", *faults, seed=307700586)
+    assert "has sent a new snapshot" in result.transcript and statuses(result, "standby switchover") == [0]
+
+
 def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_loss_otherwise():
     restarted, given_up = (check("quorum-force", "kill:g4@g4 REPLCONF QUORUM#1", way=way) for way in (1, 2))
     assert "$ gossamer quorum force 127.0.0.1:7003 " not in restarted.transcript

@@ -41,6 +41,7 @@ from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.listening import Listening
 from gossamer.server.network.migration import SocketTargets
+from gossamer.server.network.outgoing import OutgoingConnection
 from gossamer.server.process.allocator import Allocator
 from gossamer.server.process.children import SystemProcesses
 from gossamer.server.process.oom_score import OomScore
@@ -434,6 +435,9 @@ class Server:
             self.cluster.close()
         self.replication.close()
         self.migration_targets.close_all()
+        for endpoint in list(self.loop.endpoints):  # the process may live on, as in the test kit
+            if isinstance(endpoint, OutgoingConnection):
+                endpoint.close()
         self.debugger.close()
         for call in self.when_closed:
             call()

@@ -121,8 +121,11 @@ class KitServer(Server):
 
     def kill(self):
         if self.is_running:
+            sockets = list(self.instance.poller.sockets.values())
             self.process.kill()
             self.instance.kill()
+            if left_open := [sock for sock in sockets if not sock.is_closed]:
+                self.world.violate("open connection", f"{self.name} has ended, and left {left_open}")
 
     def freeze(self, is_frozen=True):
         self.is_frozen = self.process.is_frozen = is_frozen

@@ -478,7 +478,9 @@ class Switchover(Sites):
         super().check()
         copies = sum(len(re.findall("keys? copied", run.text)) for run in {self.service, *self.world.runs})
         has_backlogs = not (self.applications.events or self.restarts)  # a restart empties one
-        if self.world.is_simulated and has_backlogs and copies > len(sites.primaries(self.a)):
+        # A server remembers only one earlier replication history, so it refuses a partial resync from any before.
+        may_resume = has_backlogs and all(self.new_histories(server) < 2 for server in self.a.servers)
+        if self.world.is_simulated and may_resume and copies > len(sites.primaries(self.a)):
             self.world.violate("copied again", "no site has lost anything")
 
     def fault_evict(self, server):
