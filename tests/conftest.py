@@ -34,7 +34,7 @@ pytest_plugins = [
     "support.workers",
 ]
 
-IS_CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ  # it draws new examples even without a seed
+IS_CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ  # Hypothesis then draws new examples even without a seed
 settings.register_profile(
     "gossamer",
     deadline=None,  # a busy machine proves nothing about an example

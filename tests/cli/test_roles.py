@@ -83,8 +83,9 @@ def test_links_point_to_where_the_installer_has_put_the_command(links: Path) -> 
     assert os.readlink(links / "redis-server") == str(links.parent / "bin/gossamer")
 
 
-def test_without_an_installers_record_the_command_is_beside_the_interpreter(links: Path) -> None:
-    (links.parent / "site-packages/gossamer-0.dist-info/RECORD").unlink()
+@pytest.mark.parametrize("missing", ["site-packages/gossamer-0.dist-info/RECORD", "bin/gossamer"])
+def test_without_a_usable_record_the_command_is_beside_the_interpreter(links: Path, missing: str) -> None:
+    (links.parent / missing).unlink()
     assert main(["link", str(links.parent / "other")]) == 0
     assert os.readlink(links.parent / "other/redis-server") == str(Path(sys.executable).parent / "gossamer")
 

@@ -192,15 +192,18 @@ def is_of_group(effect: Effect, subcommand: bytes, key_and_group: Sequence[bytes
 def without_entries_read(stream: Sequence[Effect]) -> list[Effect]:
     """The stream as Redis 7.2 sends it: without the SETID after a group's read, so a replica's `lag` is wrong."""
     result: list[Effect] = []
+    has_dropped = False  # the previous effect
     for effect in stream:
         last = result[-1].argv if result else ()
         if last[:1] == (b"XCLAIM",) and is_of_group(effect, b"SETID", last[1:3]):
             if effect.argv[4:6] == (last[-1], b"ENTRIESREAD"):
+                has_dropped = True
                 continue
-        if effect is END and result[-2] is BEGIN:  # a single command needs no transaction
+        if has_dropped and effect is END and result[-2] is BEGIN:  # the XCLAIM alone needs no transaction
             del result[-2]
         else:
             result.append(effect)
+        has_dropped = False
     return result
 
 

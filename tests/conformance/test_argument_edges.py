@@ -205,12 +205,13 @@ def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
         )
         and not (name in ("xclaim", "xautoclaim") and asks_for_short_idleness(call))
         and not shows_the_order_of_a_set(call)
-        and not lacks_fields_keyword(call)  # Valkey 9.1.0 runs these, and would have other data afterwards
     ]
 
 
 def is_listed_difference(call: tuple[bytes, ...], compat: str) -> bool:
     """The ways in which HSETEX and HGETEX differ on purpose; see "Known differences" in the manual."""
+    if lacks_fields_keyword(call):
+        return True  # Valkey 9.1.0 runs these, and would have other data afterwards
     if compat.startswith("redis:"):
         return call[0] == b"hsetex" and not {b"NX", b"XX", b"nx", b"xx"}.isdisjoint(call)
     if call[0] in (b"hsetex", b"hgetex") and call[1:] and call[1].upper() == b"FIELDS":

@@ -37,7 +37,9 @@ def installed_command(name: str) -> Path:
     with suppress(metadata.PackageNotFoundError):
         for file in metadata.files("gossamer") or ():
             if file.name in (name, f"{name}.exe"):
-                return Path(os.path.abspath(str(file.locate())))
+                path = Path(os.path.abspath(str(file.locate())))
+                if path.exists():  # a packager may have moved it
+                    return path
     if sys.platform == "win32":
         import sysconfig
 

@@ -57,7 +57,13 @@ class Round:
         self.load.start()
         self.load.begin_period()
         # A server logs that only once its child process has ended, which may be after the tool has all keys.
-        wait_until(self.active.new_full_syncs, what="a server's log line about the first copy's full sync")
+        first_syncs: list[str] = []
+
+        def has_every_shard_logged() -> bool:
+            first_syncs.extend(self.active.new_full_syncs())
+            return len(first_syncs) >= len(self.active.primaries())
+
+        wait_until(has_every_shard_logged, what="each shard's log line about the first copy's full sync")
 
     def close(self) -> None:
         with ExitStack() as stack:
