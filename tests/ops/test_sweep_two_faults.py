@@ -165,6 +165,12 @@ def test_a_switchover_copies_again_after_two_failovers_between_its_connections()
     assert "has sent a new snapshot" in result.transcript and statuses(result, "standby switchover") == [0]
 
 
+def test_an_election_that_a_drained_source_wins_in_the_target_shard_undoes_no_write():
+    faults = "kill:a1@a0 CLUSTER SETSLOT NODE#1", "isolate:c0@iteration#654"
+    result = check("rebalance-drain-keys", *faults, seed=307700807)
+    assert "has replaced the target" in result.transcript and "held an election" not in result.transcript
+
+
 def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_loss_otherwise():
     restarted, given_up = (check("quorum-force", "kill:g4@g4 REPLCONF QUORUM#1", way=way) for way in (1, 2))
     assert "$ gossamer quorum force 127.0.0.1:7003 " not in restarted.transcript

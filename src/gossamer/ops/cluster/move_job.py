@@ -32,6 +32,7 @@ from gossamer.ops.cluster.open_slot_risks import (
     source_failovers,
     target_failovers,
     was_elected_after_claims,
+    was_elected_in_target_shard,
 )
 from gossamer.ops.cluster.plan import RESUME, Journal, Move, moves_from_journal
 from gossamer.ops.cluster.replaced_targets import replacement_text
@@ -321,6 +322,7 @@ class MoveJob:
             if baseline.first_primary(member.node_id) in sources and baseline.has_sought_votes(member)
             if not inherits_open_slots(member)
             if not was_elected_after_claims(view, member, self.mover.late_slots, baseline)
+            if not was_elected_in_target_shard(view, member, self.mover.late_slots, baseline)
         ]
         if not (self.is_by_key and candidates and self.mover.late_slots) or 0 < len(self.moves) == len(
             self.remaining()

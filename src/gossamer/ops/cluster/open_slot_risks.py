@@ -50,6 +50,22 @@ def was_elected_after_claims(
     )
 
 
+def was_elected_in_target_shard(
+    view: ClusterView, member: Member, slots: Collection[int], baseline: Baseline
+) -> bool:
+    """Whether a node of a drained source has joined the target of these slots, and has won its only election there.
+
+    Two majorities are more votes than there are primaries.
+    """
+    history, _ = baseline.first_positions.get(baseline.first_primary(member.node_id), ("", 0))
+    voters = [each for each in view.primaries() if each.slots()]
+    return (
+        member.slots().issuperset(slots)
+        and status_of(member, "replication").promoted_from != history
+        and member.message_count("cluster_stats_messages_auth-ack_received") <= len(voters)
+    )
+
+
 def may_have_imported(target: Member) -> bool:
     """Whether MIGRATE or a redirected client may have reached it."""
     is_unused = has_never_run(target, "restore-asking") and has_never_run(target, "asking")
