@@ -180,11 +180,7 @@ def reshard(round_: Round) -> None:
     ]
     words += [*round_.login(), *round_.chance.choice(([], ["--no-atomic"], ["--pipeline", "3"]))]
     if round_.plan.event == "failover":  # which makes the IDs those of replicas
-        if not round_.disturbed(words).succeeds():
-            repair = ["cluster", "fix", system.address(), "--yes", *round_.login()]
-            run = round_.start_tool(*repair)
-            has_only_reported = not run.succeeds() and "moves no further slot" in run.output()
-            round_.require(round_.start_tool(*repair) if has_only_reported else run)
+        repair_if_interrupted(round_, words)
     else:
         round_.tool(*words, side="source")
         if system.owner(2, taker) is not taker:
@@ -196,8 +192,23 @@ def fix(round_: Round) -> None:
     for slot in range(3):
         round_.source.move_slot(slot, is_completed=False)
     round_.restrict()
-    round_.tool("cluster", "fix", round_.source.address(), "--yes", *round_.login(), side="source")
+    if round_.plan.event == "failover":
+        repair_if_interrupted(round_, fix_words(round_))
+    else:
+        round_.tool(*fix_words(round_), side="source")
     expect_closed_slots(round_)
+
+
+def fix_words(round_: Round) -> list[str]:
+    return ["cluster", "fix", round_.source.address(), "--yes", *round_.login()]
+
+
+def repair_if_interrupted(round_: Round, words: list[str]) -> None:
+    """A failover of a move's source hides keys from clients. `fix` fails once to report that, and asks for a new run."""
+    if not round_.disturbed(words).succeeds():
+        run = round_.start_tool(*fix_words(round_))
+        has_only_reported = not run.succeeds() and "moves no further slot" in run.output()
+        round_.require(round_.start_tool(*fix_words(round_)) if has_only_reported else run)
 
 
 def expect_closed_slots(round_: Round) -> None:
