@@ -171,6 +171,20 @@ def test_an_election_that_a_drained_source_wins_in_the_target_shard_undoes_no_wr
     assert "has replaced the target" in result.transcript and "held an election" not in result.transcript
 
 
+@pytest.mark.parametrize(
+    ("second", "seed"), [("crash:a0@iteration#638", 307701643), ("isolate:a0@iteration#162", 307800291)]
+)
+def test_a_target_claims_no_slot_from_a_source_that_was_replaced_while_the_tool_waited(second, seed):
+    result = check("rebalance-drain-keys", "freeze:c1@c0 CLUSTER SETSLOT IMPORTING#1", second, seed=seed)
+    assert "has failed over meanwhile" in result.transcript and "ADMITTED lost" not in result.transcript
+
+
+@pytest.mark.parametrize("kind", ["crash", "isolate"])
+def test_a_late_claim_is_reported_although_it_has_drained_the_successor_of_the_source(kind):
+    result = check("rebalance-drain-keys", "freeze-tool@c0 CLUSTER SETSLOT NODE#1", f"{kind}:a0@iteration#20")
+    assert "has held an election" in result.transcript and "ADMITTED lost" in result.transcript
+
+
 def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_loss_otherwise():
     restarted, given_up = (check("quorum-force", "kill:g4@g4 REPLCONF QUORUM#1", way=way) for way in (1, 2))
     assert "$ gossamer quorum force 127.0.0.1:7003 " not in restarted.transcript

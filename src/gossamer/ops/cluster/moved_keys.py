@@ -23,6 +23,7 @@ from gossamer.ops.common.waiting import growth_of
 # What a move itself sends, and common commands that cannot add a key.
 ADDS_NO_KEYS: Final = frozenset(("cluster", "del", "function", "info", "migrate", "restore-asking", "unlink"))
 HANDOVER_REQUESTS: Final = "cluster_stats_messages_mfstart_sent"
+VOTE_REQUESTS: Final = "cluster_stats_messages_auth-req_sent"
 IF_CLEAN: Final = "After a clean shutdown, nothing is lost."
 
 
@@ -72,7 +73,7 @@ class Baseline:
         """Since the last call. Roles would not show a failback, or the successor of a source that was drained."""
         before = self.elections.get(member.node_id)
         with suppress(Refused):  # it is loading the keys of a new primary
-            count = member.message_count("cluster_stats_messages_auth-req_sent")
+            count = member.message_count(VOTE_REQUESTS)
             self.elections[member.node_id] = count
             return before is not None and count not in (0, before)
         return False

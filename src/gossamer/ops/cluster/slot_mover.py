@@ -50,7 +50,14 @@ from gossamer.ops.cluster.move_checks import (
     may_have_deleted,
     product_of,
 )
-from gossamer.ops.cluster.moved_keys import Risk, has_reached, position_of, progress_to, save_each
+from gossamer.ops.cluster.moved_keys import (
+    VOTE_REQUESTS,
+    Risk,
+    has_reached,
+    position_of,
+    progress_to,
+    save_each,
+)
 from gossamer.ops.cluster.plan import RESUME, MigrationOptions, Move
 from gossamer.ops.cluster.replaced_targets import reason_to_stay_open
 from gossamer.ops.cluster.search_warnings import warn_before_moves
@@ -471,6 +478,11 @@ class Mover:
         is_guarded = bool(slots) and could_undo_failover(self.view, target)
         if is_guarded:
             require_contact(self.view, target)
+        if slots and replicas:
+            # The calls above may have waited for seconds, and an isolated source does not know of its successor.
+            target.read()
+            if any(listed_slots(target, replica).intersection(slots) for replica in replicas):
+                raise Stop(f"\n[ERR] {source} has failed over meanwhile{RESUME}")
         with claiming(self.view, target):
             self.late_slots.update(slots)
             self.set_slots(target, slots, "NODE", target)
@@ -497,17 +509,23 @@ class Mover:
             self.confirm_claim(slots, replicas, target)  # the gossip may have been on its way
 
     def confirm_claim(self, slots: Sequence[int], replicas: Sequence[Member], target: Member) -> None:
-        """A replica of the source that has heard of the claim before any promotion will not serve these slots."""
+        """A replica of the source that has heard of the claim before any promotion will not serve these slots.
+
+        A successor that loses its last slots to the claim is a replica again, so its role does not show the promotion.
+        """
         confirmed = self.late_slots.intersection(slots)
         for replica in replicas if confirmed else ():
             if replica.node_id in self.silent_replicas:  # each would delay every batch
                 return
             try:
                 replica.read()
+                may_have_served = replica.is_primary or bool(
+                    replica.me.primary == target.node_id and replica.message_count(VOTE_REQUESTS)
+                )
             except (Refused, Unreachable):
                 self.silent_replicas.add(replica.node_id)
                 return
-            confirmed &= set() if replica.is_primary else listed_slots(replica, target)
+            confirmed &= set() if may_have_served else listed_slots(replica, target)
         self.late_slots -= confirmed
 
     # -- progress -------------------------------------------------------------------------------------------
