@@ -197,6 +197,12 @@ def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_
     [
         ("call", "crash:a0@a0 CONFIG REWRITE#1", "isolate:a0@iteration#16", 120),
         ("departure-single-copy", "departure:t0@t0 after SET#2", "kill-tool-after@t0 DEL#2", 100),
+        (
+            "departure-single-copy",
+            "kill-tool-after@s0 CLIENT PAUSE#1",
+            "departure:t0@iteration#283",
+            307800404,
+        ),
         ("doctor-no-sentinel-quorum", "isolate:s2@s1 CONFIG REWRITE#1", "freeze:s1@iteration#34", 279),
         ("failover-force", "lag:s2@s1 CONFIG REWRITE#1", "restart:s2@iteration#1", 4966),
         (

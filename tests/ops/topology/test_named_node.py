@@ -10,7 +10,6 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import discover, read_cluster
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import parse_target
-from gossamer.ops.copy import copy_job
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.restore.run import ServerRestore
 from gossamer.ops.topology.failover_check import FailoverCheck
@@ -334,7 +333,6 @@ def test_a_copy_stops_if_its_only_target_server_is_gone(play, fate):
         with copying(scene.other_side.port, scene.named.port) as running:
             scene.copies(scene.other_side, scene.named, "before")
             monkeypatch.setattr(SystemRouter, "wait_limit_s", 2)
-            monkeypatch.setattr(copy_job, "WAIT_LIMIT_S", 2)
             scene.change()
             scene.wait_for(lambda: running.problem)
 

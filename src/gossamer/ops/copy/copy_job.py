@@ -18,7 +18,7 @@ from gossamer.ops.copy.rewrites import Rewrites
 from gossamer.ops.data.compare import LARGE_BYTES, Comparison, Exempt
 from gossamer.ops.data.dataset import DataError, KeyTally, Name, PrintLine, Scope, loss_lines
 from gossamer.ops.data.live_source import is_forbidden
-from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, SystemRouter
+from gossamer.ops.data.router import Interrupted, SystemRouter
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.data.sides import Side, live_side
 from gossamer.ops.restore.options import BackupRestoreOptions
@@ -97,7 +97,7 @@ class CopyJob:
                     on_failure.pop_all()
                     return comparison
             except (DataError, Unreachable) as error:
-                deadline_s = deadline_s or runtime.monotonic() + WAIT_LIMIT_S
+                deadline_s = deadline_s or runtime.monotonic() + SystemRouter.wait_limit_s
                 # A dropped request may be a DUMP that exceeded a client limit. From now on, read a snapshot by
                 # replication instead of SCAN and DUMP.
                 scans &= not isinstance(error, Interrupted)
