@@ -16,13 +16,13 @@ from campaigns.platforms import steps
 from campaigns.platforms.steps import ROOT, call, report
 
 EXTRAS: Final = "[ops,testing]"
-INSTALL_LIMIT_S: Final = 60  # with the dependencies; compiling takes minutes
 
 
 def by_pip(file: Path, place: Path, work: Path) -> Path:
     python = place / "bin" / "python"
     call(sys.executable, "-m", "venv", "--without-pip", place)
-    install = ["--python", python, "install", f"{file}{EXTRAS}", "pytest"]
+    # An install takes only seconds if no dependency has to be built.
+    install = ["--python", python, "install", "--only-binary", ":all:", f"{file}{EXTRAS}", "pytest"]
     call(sys.executable, *steps.QUIET_PIP, *install, cwd=place, GOSSAMER_COMPILE="0")
     return python
 
@@ -51,7 +51,7 @@ def try_librt_releases(python: Path) -> None:
         report(f"with librt {version}", steps.isolated(python, ROOT / "tools" / "try_wheel.py"))
 
 
-def try_install(file: Path, install: Callable[[Path, Path, Path], Path], work: Path) -> bool:
+def try_install(file: Path, install: Callable[[Path, Path, Path], Path], work: Path) -> None:
     compiled = "manylinux" in file.name
     with tempfile.TemporaryDirectory() as directory:
         place, began_s = Path(directory), time.monotonic()
@@ -63,9 +63,6 @@ def try_install(file: Path, install: Callable[[Path, Path, Path], Path], work: P
         report(f"{file.name} {install.__name__.replace('_', ' ')}, {took_s:.1f} s", steps.tour(python, place))
         if compiled and install is by_pip:
             try_librt_releases(python)
-    if took_s > INSTALL_LIMIT_S:
-        print(f"  that install took more than {INSTALL_LIMIT_S} s")
-    return took_s <= INSTALL_LIMIT_S
 
 
 def run(work: Path) -> bool:
@@ -75,5 +72,7 @@ def run(work: Path) -> bool:
     if not (work / "uv").exists():
         call(sys.executable, *steps.QUIET_PIP, "install", "--target", work / "uv", "uv")
     files = sorted(dist.DIST.glob("gossamer-*"))
-    passed = [try_install(file, install, work) for file in files for install in (by_pip, by_uv_tool)]
-    return len(files) == 3 and all(passed)
+    for file in files:
+        for install in (by_pip, by_uv_tool):
+            try_install(file, install, work)
+    return len(files) == 3
