@@ -211,6 +211,7 @@ def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_
             "failover:c0@iteration#181",
             360,
         ),
+        ("standby-copying-replicas", "failover:aa1@bb0 checkpoint#1", "failover:aa0@request#10", 307801747),
         ("standby-outages", "forget:b0@b0 later-silent#1", "flush:b0@iteration#8", 447),
         ("standby-run", "fill:b0@b0 mark#1", "freeze:a0@iteration#769", 674),
         ("standby-run", "kill-tool@b0 mark#1", "crash:b0@b0 protect#1", 1358),

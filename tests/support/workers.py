@@ -105,9 +105,9 @@ class Worker:
         else:
             self.is_done = True
 
-    def has_ended(self, options: int = os.WNOHANG) -> bool:
+    def has_ended(self, waits: bool = False) -> bool:
         if self.status is None:
-            pid, status = os.waitpid(self.pid, options)
+            pid, status = os.waitpid(self.pid, 0 if waits else os.WNOHANG)
             self.status = os.waitstatus_to_exitcode(status) if pid else None
         return self.status is not None
 
@@ -165,7 +165,7 @@ def supervise(session: pytest.Session, queue: FileQueue, workers: list[Worker]) 
                     raise EOFError
             except (EOFError, OSError):
                 running.remove(worker)
-                if worker.has_ended(0) and not worker.is_done:
+                if worker.has_ended(waits=True) and not worker.is_done:
                     worker.report_crash(session.config, worker.status)
         if session.shouldfail or session.shouldstop:
             queue.close()
@@ -202,5 +202,5 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
         queue.close()
         for worker in workers:
             worker.connection.close()
-            worker.has_ended(0)
+            worker.has_ended(waits=True)
     return True

@@ -261,4 +261,15 @@ class Injector:
         """Someone else's planned failover. The request that the tool is about to send arrives after it."""
         for system in self.scenario.systems:
             if server in system.servers and (primary := system.fail_over(server)):
-                self.world.until(lambda primary=primary: primary.info().get("role") != "master", 6, 0.05)
+                self.await_demotion(primary)
+
+    def await_demotion(self, primary):
+        """The fault lasts for as long as it holds the tool back, which is seconds if the failover times out."""
+
+        def is_demoted():
+            if primary.info().get("role") != "master":
+                return True
+            self.over_at_s = max(self.over_at_s, self.world.now() + 0.06)
+            return False
+
+        self.world.until(is_demoted, 6, 0.05)
