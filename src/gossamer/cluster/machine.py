@@ -445,7 +445,7 @@ class Cluster:
         core = self.core
         copied_flags: i64 = NO_FAILOVER | SUPPORTS_LIGHT
         sender.flags = sender.flags & ~copied_flags | message.flags & copied_flags
-        if message.kind == PING:
+        if message.kind != PONG:
             membership.read_address(core, link, message, sender)
         gossip.read_group(message, sender)
         is_replaced: bool = replacement.read_heartbeat(core, message, sender)
@@ -457,7 +457,9 @@ class Cluster:
             ownership.on_replaced(core)
         if self.state.not_claimed != not_claimed:
             core.unsaved = True
-        epochs.resolve_collision(core, sender, message.slots)
+        # A demoted primary has its successor's epoch here, which is no collision (a_packet_from_before_a_demotion).
+        if message.config_epoch == sender.config_epoch:
+            epochs.resolve_collision(core, sender, message.slots)
         gossip.read_gossip(core, message, sender)
         gossip.read_extensions(core, message, sender)
 

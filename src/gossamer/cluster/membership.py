@@ -123,9 +123,13 @@ def add_from_gossip(core: Core, entry: GossipEntry) -> None:
 
 
 def read_address(core: Core, link: Link, message: Message, sender: Node) -> None:
-    """Update a node's address from its PING."""
+    """Update a node's address from its PING or MEET.
+
+    After all addresses have changed, a MEET may be the only packet that arrives: outdated gossip can replace the
+    address that its sender has learned before it sends a PING (scenario a_meet_is_the_only_packet).
+    """
     if link is sender.link:
-        return  # this node opened the link, so the PING reveals no new address
+        return  # this node opened the link, so the packet reveals no new address
     ip = named_address(core, link, message)
     if ip:
         move_to(core, sender, ip, message.port, message.bus_port, message.plain_port)

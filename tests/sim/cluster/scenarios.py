@@ -11,10 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.cluster import manual_failover, quorum
+from gossamer.cluster import manual_failover, membership, quorum
+from gossamer.cluster.wire import PING
 from sim.cluster.moves import Moves
 from sim.cluster.run import FOLLOWING_MS, Run
-from sim.cluster.simulator import Process, Simulator
+from sim.cluster.simulator import BUS_PORT, PORT, Process, Simulator
 
 TIMEOUT_MS: Final = 2000  # node-timeout
 FAILOVER_MS: Final = 3 * TIMEOUT_MS  # time enough to miss a primary and to replace it
@@ -203,6 +204,28 @@ def a_new_node_reuses_an_address(run: ScenarioRun) -> None:
     run.expect(known == 0, "strangers", f"a node that nobody met lists {known} others")
 
 
+@scenario
+def a_meet_is_the_only_packet(run: ScenarioRun) -> None:
+    """All addresses have changed. n0 meets n1, and outdated gossip then gives it the old address of n1 again."""
+    nodes = run.begin()
+    for process in nodes:
+        process.crash()
+    run.simulator.renumber(nodes)
+    for process in nodes[:2]:
+        process.start()
+    core = nodes[0].machine.core
+    met = core.state.nodes[nodes[1].state.myself.node_id]
+    old_ip = met.ip
+    membership.meet(core, nodes[1].ip, PORT, BUS_PORT)
+    for _ in range(TIMEOUT_MS):
+        if met.ip != old_ip:
+            break
+        run.wait(1)
+    membership.move_to(core, met, old_ip, PORT, BUS_PORT, met.plain_port)
+    run.wait(TIMEOUT_MS)
+    run.expect(met.ip == nodes[1].ip, "agreement", "n0 and n1 keep their old addresses of each other")
+
+
 # -- votes --------------------------------------------------------------------------------------------------
 
 
@@ -255,6 +278,22 @@ def two_takeovers(run: ScenarioRun) -> None:
     for replica in (nodes[3], nodes[6]):
         replica.machine.core.now_ms = run.simulator.now
         manual_failover.take_over(replica.machine.core)
+    run.expect_agreement()
+
+
+@scenario
+def a_packet_from_before_a_demotion(run: ScenarioRun) -> None:
+    """It arrives late, over the other link. A new epoch without a vote could equal the one of a handover."""
+    nodes = run.begin()
+    old, successor = nodes[0], nodes[3]
+    late = old.machine.core.new_message(PING)
+    successor.take_over(forced=False)
+    run.wait(FAILOVER_MS)
+    run.expect_served_by(successor, "failover")
+    epoch = successor.state.myself.config_epoch
+    wire = next(each for each in run.simulator.wires_of(successor) if each.source is old)
+    successor.on_packet(wire.answering, late)
+    run.expect(successor.state.myself.config_epoch == epoch, "epochs", "n3 takes an epoch without a vote")
     run.expect_agreement()
 
 
