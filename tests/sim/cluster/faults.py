@@ -184,7 +184,9 @@ class Faults:
         if replicas:
             process = self.random.choice(replicas)
             process.machine.core.now_ms = self.simulator.now
-            process.guard(manual_failover.begin, process.machine.core, self.random.random() < 0.3)
+            # FORCE gives up what the replica lacks. Before its first sync with a new shard, that is every write.
+            forced = self.random.random() < 0.3 and not process.has_foreign_data
+            process.guard(manual_failover.begin, process.machine.core, forced)
 
     def change_shard(self) -> None:
         """CLUSTER REPLICATE: a replica goes to another primary, which may end before it has given its data."""
