@@ -21,6 +21,7 @@ from itertools import chain
 from typing import Final, TypeVar
 
 from gossamer.ops.cluster.bans import is_banned, renew_id
+from gossamer.ops.cluster.best_copy import shard_copy
 from gossamer.ops.cluster.create import is_empty, unreachable_pairs
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
 from gossamer.ops.cluster.drained_shards import change_primary
@@ -148,6 +149,7 @@ class Agent:
         self.state.syncing = frozenset(
             i for i, status in statuses.items() if not members[i].is_primary and not status.is_linked
         )
+        self.state.copies = {i: shard_copy(members[i], statuses[i]) for i in self.state.syncing}
         self.time_roles(frozenset((m.node_id, m.me.primary, m.machine) for m in members.values()))
         misaddressed = self.lasting(
             "astray", [i for i in self.state.syncing if self.has_stale_primary_address(members[i])]

@@ -9,20 +9,40 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.base.copies import Copy
+from gossamer.ops.cluster.view import ClusterView, Member, slots_of
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.inquiries import ServerInfo
-from gossamer.ops.common.replication import status_of, would_lose
+from gossamer.ops.common.replication import ReplicationStatus, status_of, would_lose
 from gossamer.ops.common.session import Stop
+
+
+def has_received_nothing(replica: Member, primary: DiscoveredNode) -> bool:
+    """Only keys in the primary's slots count: a replica that has changed its shard may have those of the former one."""
+    return status_of(replica).copy.offset <= 1 and not (
+        replica.counts(slots_of(primary)) if primary.slots else replica.databases()
+    )
+
+
+def shard_copy(node: ServerInfo, status: ReplicationStatus) -> Copy:
+    """A server's copy of its shard's data. The keys of a former shard must not make it the best one."""
+    if isinstance(node, Member) and status.is_link_down and status.copy.keys:
+        primary = next((each for each in node.known if each.node_id == node.me.primary), None)
+        with suppress(Refused):  # a replica that loads a snapshot does not count keys
+            if primary and has_received_nothing(node, primary):
+                return Copy(0)
+    return status.copy
 
 
 def why_worse_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
     """Why the node's data must not replace that of one of the others; empty if it may."""
     for other in others:
         if other is not node:
-            theirs = status_of(other).copy  # read first, or a node in sync would appear to be behind
-            if reason := would_lose(status_of(node).copy, theirs):
+            # Read first, or a node in sync would appear to be behind.
+            theirs = shard_copy(other, status_of(other))
+            if reason := would_lose(shard_copy(node, status_of(node)), theirs):
                 return f"{node} would replace the data of {other}, but {reason}"
     return ""
 

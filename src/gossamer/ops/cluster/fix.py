@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import chain
 
 from gossamer.ops.cluster.atomic_mover import slots_being_imported
+from gossamer.ops.cluster.best_copy import has_received_nothing
 from gossamer.ops.cluster.check import check, find_multiple_owners, report_keys
 from gossamer.ops.cluster.create import replicate
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
@@ -722,13 +723,6 @@ def await_inherited_handovers(view: ClusterView) -> None:
 def hides_keys(member: Member) -> bool:
     product, version, _ = product_of(member)
     return product == "redis" and int(version.partition(".")[0]) >= 8
-
-
-def has_received_nothing(replica: Member, primary: DiscoveredNode) -> bool:
-    """Only keys in the primary's slots count: a replica that has changed its shard may have those of the former one."""
-    return status_of(replica).copy.offset <= 1 and not (
-        replica.counts(slots_of(primary)) if primary.slots else replica.databases()
-    )
 
 
 def is_new(member: Member) -> bool:

@@ -6,7 +6,7 @@ The agent (agent.py) is the process of that command: it collects the `State` and
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gossamer.base.copies import Copy
 from gossamer.ops.cluster.plan import Move
@@ -52,13 +52,16 @@ class State:
     has_replaced_target: bool = False  # a move must stay open until that node returns or is forgotten
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
     statuses: dict[str, ReplicationStatus] = field(default_factory=dict)  # by node id
+    copies: dict[str, Copy] = field(default_factory=dict)  # what each of `syncing` has of its shard's data
     quorums: dict[str, QuorumStatus] = field(default_factory=dict)  # id of a node -> its quorum status
     pods: int | None = None  # how many pods the StatefulSet has, if the agent can ask Kubernetes
     open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
 
     def candidate(self, replica: Member) -> Candidate:
-        status = self.statuses.get(replica.node_id)
-        return candidate_of(status, replica.refuses_failover) if status else Candidate(Copy(0))
+        if (status := self.statuses.get(replica.node_id)) is None:
+            return Candidate(Copy(0))
+        candidate = candidate_of(status, replica.refuses_failover)
+        return replace(candidate, copy=self.copies.get(replica.node_id, candidate.copy))
 
 
 @dataclass(frozen=True)

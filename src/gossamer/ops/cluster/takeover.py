@@ -9,8 +9,10 @@ from __future__ import annotations
 import math
 import re
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final, TypeVar
 
+from gossamer.ops.cluster.best_copy import shard_copy
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.quorum_checks import refuse_non_member, wait_until_serving
 from gossamer.ops.cluster.tied_epochs import raise_epoch, tied_primaries
@@ -43,7 +45,9 @@ Replica = TypeVar("Replica", InspectedServer, Member)
 
 
 def read_candidate(replica: ServerInfo) -> Candidate:
-    return candidate_of(status_of(replica), isinstance(replica, Member) and replica.refuses_failover)
+    status = status_of(replica)
+    candidate = candidate_of(status, isinstance(replica, Member) and replica.refuses_failover)
+    return replace(candidate, copy=shard_copy(replica, status))
 
 
 def accept_choice(session: Session, choice: Choice[Replica], advice: str) -> Replica:
