@@ -229,11 +229,11 @@ class Faults:
                 self.simulator.after(1 + turn * FORGET_MS, self.forget, other, process.state.myself.node_id)
 
     def forget(self, process: Process, node_id: bytes) -> None:
-        if not process.alive or process.paused:
-            self.simulator.after(500, self.forget, process, node_id)
-            return
         node = process.state.nodes.get(node_id)
-        if node is not None:
+        # The command refuses to forget a node's own primary, which a node that has missed a failover still has.
+        if not process.alive or process.paused or (node is not None and node is process.state.myself.primary):
+            self.simulator.after(500, self.forget, process, node_id)
+        elif node is not None:
             process.machine.core.now_ms = self.simulator.now
             process.guard(membership.forget, process.machine.core, node, process.state.settings.forgotten_ms)
             process.guard(
