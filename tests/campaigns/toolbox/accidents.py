@@ -28,19 +28,27 @@ def add_keys(round_: Round) -> Content:
 
 
 def restart_shard(system: System, keeps_snapshot: bool) -> None:
-    """Restart one primary before a failover can happen. Its replicas then load what it has."""
-    node = system.primaries()[-1]
-    node.crash()
-    if not keeps_snapshot:
-        (node.directory / "dump.rdb").unlink(missing_ok=True)
-    node.start()
-    for words in system.settings:
-        call(node, *words)
+    """Restart one primary before a failover can happen. Its replicas then load what it has.
+
+    In a Gossamer cluster, a replica with more data would take over instead, so the replicas restart too.
+    """
+    restarting = [system.primaries()[-1]]
+    if system.is_cluster and system.kind == "gossamer":
+        history = info(restarting[0], "replication")["master_replid"]
+        restarting = [each for each in system.nodes if info(each, "replication")["master_replid"] == history]
+    for node in restarting:
+        node.crash()
+    for node in restarting:
+        if not keeps_snapshot:
+            (node.directory / "dump.rdb").unlink(missing_ok=True)
+        node.start()
+        for words in system.settings:
+            call(node, *words)
 
     def is_recovered() -> bool:
         histories = {info(each, "replication")["master_replid"] for each in system.primaries()}
         return all(info(each, "replication")["master_replid"] in histories for each in system.nodes) and (
-            not system.is_cluster or b"state:ok" in call(node, "CLUSTER", "INFO")
+            not system.is_cluster or all(b"state:ok" in call(each, "CLUSTER", "INFO") for each in restarting)
         )
 
     eventually(is_recovered, "the restarted shard")
