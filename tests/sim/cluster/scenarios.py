@@ -301,6 +301,8 @@ def a_packet_from_before_a_demotion(run: ScenarioRun) -> None:
 def a_replaced_primary_returns(run: ScenarioRun) -> None:
     """It does not reach its successor, so others must send it an UPDATE. Any write that it accepts is lost."""
     nodes = run.begin()
+    run.write(10)  # an empty primary would refuse writes after its restart anyway
+    run.wait(TIMEOUT_MS)
     nodes[0].crash()
     run.wait(FAILOVER_MS)
     run.expect_served_by(nodes[3], "failover")
