@@ -10,7 +10,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bench import generator
@@ -18,7 +18,7 @@ from bench.callgrind import TIMEOUT_S, CountedServer, Counts
 from bench.commands.cases import SETUP
 from bench.commands.measure import FIRST_KEY
 from bench.generator import LoadFailed
-from bench.instruction_rows import SCALE, Row, System
+from bench.instruction_rows import BATCH_BYTES, SCALE, Row, System
 from bench.production import add_listeners, assign_all_slots
 from support.servers import ServerProcess, wait_until
 from support.systems.groups import GroupOfProcesses
@@ -172,6 +172,13 @@ def prepare(client: WireClient, row: Row) -> Sequence[bytes]:
     return [request.replace(PAYLOAD, payload) for request in row.requests]
 
 
+def in_small_batches(row: Row, requests: Sequence[bytes]) -> Row:
+    """The row with batches that fit in the socket. The size of a payload is known only once the server has made it."""
+    while row.pipeline % 2 == 0 and row.pipeline * max(map(len, requests)) > BATCH_BYTES:
+        row = replace(row, pipeline=row.pipeline // 2, rounds=2 * row.rounds)
+    return row
+
+
 def count_row(servers: Servers, row: Row) -> Counts:
     """The counts of the row's rounds, after as many that warm the server up."""
     with contextlib.ExitStack() as stack:
@@ -181,6 +188,8 @@ def count_row(servers: Servers, row: Row) -> Counts:
 
         clients = connections(row.clients, row.greeting)
         requests = prepare(connections(1, "PING")[0], row)
+        if requests != row.requests:  # they have a payload
+            row = in_small_batches(row, requests)
         senders = [Sender(requests, row.keys, number) for number in range(row.clients)]
         subscribers = connections(row.subscribers, "SUBSCRIBE events")
         blocked = connections(row.clients * row.pipeline if row.blocked_request else 0, "PING")
