@@ -48,7 +48,8 @@ def test_a_seed_is_deterministic() -> None:
 
 @pytest.mark.slow
 def test_interrupted_moves_end_with_each_key_at_one_primary() -> None:
-    for seed in range(0, 40, 4):  # every step, on either side, with a failover and without
+    # Every step, on either side, with a failover and without. With the last seed, `fix` finds two owners.
+    for seed in [*range(0, 40, 4), 772000681]:
         run = MigrationRun(seed)
         assert run.interrupted
         assert run.violations == [], seed

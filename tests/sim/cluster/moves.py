@@ -108,6 +108,8 @@ class Moves:
                     copy_keys(holder, owner, slot)
                     drop_keys(holder, slot)
             for process in primaries:
+                if process in owners and process is not owner:  # STABLE alone would let it take writes again
+                    self.order(process, slot, b"node", owner)
                 self.order(process, slot, b"stable", None)
             if not owners:
                 self.order(owner, slot, b"importing", next(p for p in primaries if p is not owner))
