@@ -7,7 +7,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-builtin-rules --no-print-directory
 
-# Which Python makes .venv; by default python3, or the first newer one that is 3.11 at least.
+# Which Python makes .venv; by default that of .python-version, or else a newer one.
 PYTHON ?=
 VENV := .venv
 BIN := $(VENV)/bin
@@ -34,7 +34,7 @@ ARGS ?=
 TEST_SIZE = --size $(or $(SIZE),small)
 TEST_SEED = $(addsuffix =$(or $(SEED),$(GOSSAMER_TEST_SEED),0),GOSSAMER_TEST_SEED PYTHONHASHSEED)
 # Lints and formats the JavaScript (biome.json).
-biome = $(if $(CI)$(shell command -v npx),npx --yes @biomejs/biome@2.6.11 $(1),@echo "gossamer: skipping the JavaScript, which needs npm")
+biome = $(if $(CI)$(shell command -v npx),npx --yes @biomejs/biome@2.6.13 $(1),@echo "gossamer: skipping the JavaScript, which needs npm")
 
 SOURCES := $(shell find src buildtools -name '*.py' -o -name '*.pyi' -o -name '*.dat' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -path '*/texts/*' -o -path '*/shells/*' -o -name py.typed) setup.py pyproject.toml
 # Another choice of mode or compiler flags is another install.
@@ -49,7 +49,7 @@ unexport PYTHONDONTWRITEBYTECODE
 locked = $(BIN)/python tools/locked.py $(STAMPS)/$(1).lock
 PIP_INSTALL := $(call locked,pip) $(BIN)/python -m pip install --quiet
 
-$(STAMPS)/venv:
+$(STAMPS)/venv: .python-version
 	@tools/make-venv $(VENV) $(PYTHON)
 	@mkdir -p $(STAMPS) && touch $@
 
@@ -215,16 +215,11 @@ proof: setup $(STAMPS)/test-tools ## run the campaigns that this release has not
 dist: $(STAMPS)/dist-tools ## build the source archive, the plain wheel and a compiled manylinux wheel in dist/; needs micromamba
 	@$(BIN)/python -m buildtools.dist $(ARGS)
 
-# The probe needs Python 3.14, whatever .venv has. Like `asan`, the whole suite has its timing tier last and alone.
+# Like `asan`, the whole suite has its timing tier last and alone.
 coverage: TIER =
-coverage: VENV_314 = build/venv-3.14
-coverage: PYTHON_314 = $(or $(PYTHON),python3.14)
 coverage: THEN_TIMING = $(if $(TIER),,$(filter file,$(origin TESTS)))
-coverage: ## measure the branch coverage of the sources; needs python3.14 (PYTHON=...); TIER=... or TESTS=... narrows it, APPEND=1 adds to the last run
-	@test -e $(VENV_314)/.stamps/venv || $(PYTHON_314) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || \
-		{ echo "gossamer: measuring coverage needs Python 3.14: make coverage PYTHON=/path/to/python3.14" >&2; exit 1; }
-	@$(MAKE) --silent VENV=$(VENV_314) PYTHON=$(PYTHON_314) $(VENV_314)/.stamps/libraries $(VENV_314)/.stamps/test-tools
-	@export PYTHON=$(VENV_314)/bin/python; status=0; \
+coverage: $(STAMPS)/libraries $(STAMPS)/test-tools ## measure the branch coverage of the sources; TIER=... or TESTS=... narrows it, APPEND=1 adds to the last run
+	@export PYTHON=$(BIN)/python; status=0; \
 		tools/coverage $(if $(APPEND),--append) $(if $(THEN_TIMING),--no-report -m 'not timing') \
 			$(WORKERS) $(if $(TIER),--tier $(TIER)) $(TESTS) $(ARGS) || status=$$?; \
 		$(if $(THEN_TIMING),tools/coverage --append --tier timing $(TESTS) $(ARGS) || test $$? = 5 || status=1;) exit $$status

@@ -56,7 +56,7 @@ class Cache:
         self.warned = False
 
     @staticmethod
-    def from_environment() -> "Cache":
+    def from_environment() -> Cache:
         chosen = os.environ.get("GOSSAMER_BUILD_CACHE")
         megabytes = os.environ.get("GOSSAMER_BUILD_CACHE_MB") or str(DEFAULT_MEGABYTES)
         if not megabytes.isdecimal():

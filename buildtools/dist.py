@@ -53,7 +53,6 @@ def unpack(archive: Path) -> Path:
     for directory in (tree, unpacked):
         shutil.rmtree(directory, ignore_errors=True)
     with tarfile.open(archive) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4
         files.extractall(unpacked)
     (unpacked / archive.name.removesuffix(".tar.gz")).rename(tree)
     return tree

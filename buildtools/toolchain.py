@@ -56,7 +56,7 @@ class Toolchain:
     suffix: str  # of an extension's file name
 
     @staticmethod
-    def native() -> "Toolchain":
+    def native() -> Toolchain:
         suffix = str(sysconfig.get_config_var("EXT_SUFFIX"))
         return Toolchain(compiler_command(), linker_command(), python_flags(), sys.platform, suffix)
 

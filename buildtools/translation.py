@@ -26,7 +26,7 @@ class Translation:
     loaders: dict[str, str]
 
     @staticmethod
-    def load(directory: Path) -> "Translation":
+    def load(directory: Path) -> Translation:
         return Translation(**json.loads((directory / "translation.json").read_text(encoding="utf-8")))
 
 

@@ -8,7 +8,6 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from packaging.markers import Marker
 
 from gossamer.base.extras import EXTRAS, needs_extra
 
@@ -108,6 +107,4 @@ def test_the_command_installs_the_libraries_of_the_extra_into_this_python(monkey
         monkeypatch.setitem(sys.modules, "pip", None)
     start = [python, "-m", "pip", "install"] if has_pip else ["uv", "pip", "install", "--python", python]
     for extra in EXTRAS:
-        parts = [each.partition("; ") for each in declared[extra]]
-        libraries = [library for library, _, marker in parts if not marker or Marker(marker).evaluate()]
-        assert shlex.split(needs_extra(extra).partition(": ")[2]) == [*start, *libraries]
+        assert shlex.split(needs_extra(extra).partition(": ")[2]) == [*start, *declared[extra]]

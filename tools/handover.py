@@ -70,7 +70,7 @@ def read_status(file: IO[bytes]) -> Status | None:
     """None once the process that wrote the file has ended."""
     try:
         fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         try:
             return Status(**json.loads(os.pread(file.fileno(), STATUS_BYTES, 0)))
         except ValueError:  # it is being written

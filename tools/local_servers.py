@@ -50,7 +50,7 @@ def wait_for(condition: Callable[[], object], seconds: float = WAIT_SECONDS) -> 
     return True
 
 
-def wait_while_recovering(nodes: "list[Node]", condition: Callable[[], object]) -> bool:
+def wait_while_recovering(nodes: list[Node], condition: Callable[[], object]) -> bool:
     """As `wait_for`, and for as long as a server makes progress with loading or syncing."""
     before: list[str] = []
     while not wait_for(condition, WAIT_SECONDS):
@@ -88,7 +88,7 @@ class Node:
         try:
             pid = int(self.pid_file.read_text())
             os.kill(pid, 0)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return pid
 

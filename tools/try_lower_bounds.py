@@ -2,7 +2,8 @@
 `make campaign NAME=lower-bounds`.
 
 pip keeps an old version that is already installed, so a bound that is too low breaks only for users. Each bound must
-name a release that has a wheel. The environments are under build/lower-bounds, and run the sources interpreted.
+name a release that has a wheel; only DoubleMetaphone has none. The environments are under build/lower-bounds, and run
+the sources interpreted.
 
 tests/support/library_uses.py names the tests. Each must pass without being skipped, and must not pass while its library
 is hidden: a feature that has a fallback may never reach the library.
@@ -24,8 +25,7 @@ from try_versions import ROOT, find_python, not_run, run
 
 PLACE = ROOT / "build" / "lower-bounds"
 TABLE = runpy.run_path(str(ROOT / "tests/support/library_uses.py"))
-OLDEST_PYTHON = "3.11"
-ONLY_NEWER_PYTHON = re.compile(r"python_version >= '([0-9.]+)'")
+OLDEST_PYTHON = "3.14"
 
 
 def lower_bounds(wanted: list[str]) -> dict[str, str]:
@@ -41,9 +41,7 @@ def lower_bounds(wanted: list[str]) -> dict[str, str]:
 
 
 def oldest_bounds(extras: list[str]) -> dict[str, str]:
-    return lower_bounds(
-        [each for each in requirements(["runtime", *extras]) if not ONLY_NEWER_PYTHON.search(each)]
-    )
+    return lower_bounds(requirements(["runtime", *extras]))
 
 
 def run_tests(python: Path, uses: list[Any]) -> tuple[bool, str]:
@@ -69,13 +67,13 @@ def check_libraries_are_reached(python: Path, uses: list[Any]) -> None:
             sys.exit(f"{use.test} passes without {use.library}, so it does not test that library's bound.")
 
 
-def try_environment(name: str, version: str, bounds: dict[str, str], uses: list[Any], *unpinned: str) -> Path:
+def try_environment(name: str, bounds: dict[str, str], uses: list[Any]) -> Path:
     """Returns the environment's Python."""
     python, began = PLACE / name / "bin" / "python", time.monotonic()
     pins = [f"{library}=={bound}" for library, bound in bounds.items()]
-    run(find_python(version), "-m", "venv", "--clear", "--without-pip", PLACE / name)
+    run(find_python(OLDEST_PYTHON), "-m", "venv", "--clear", "--without-pip", PLACE / name)
     install = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile"]
-    run(*install, "--only-binary", ":all:", *pins, *unpinned, "pytest", "hypothesis")
+    run(*install, "--only-binary", ":all:", "--no-binary", "DoubleMetaphone", *pins, "pytest", "hypothesis")
     has_passed, output = run_tests(python, uses)
     print(f"{' '.join(pins)}\n{output}{name}: {time.monotonic() - began:.0f} s in all", flush=True)
     if not has_passed:
@@ -98,17 +96,11 @@ def main() -> None:
     extras = [name for name in project["optional-dependencies"] if name not in TABLE["FOR_DEVELOPERS"]]
     together = oldest_bounds(extras)
     try:
-        python = try_environment("all", OLDEST_PYTHON, together, uses_of(together))
+        python = try_environment("all", together, uses_of(together))
         for extra in extras:
             # Alone, an extra may allow an older version of a library that it shares.
             if not (alone := oldest_bounds([extra])).items() <= together.items():
-                try_environment(extra, OLDEST_PYTHON, alone, uses_of(alone, extra))
-            for requirement in requirements([extra]):
-                if newer := ONLY_NEWER_PYTHON.search(requirement):  # the others' bounds have no wheels there
-                    bounds = lower_bounds([requirement])
-                    name, others = f"{extra}-{newer[1]}", requirements(["runtime", extra])
-                    newer_python = try_environment(name, newer[1], bounds, uses_of(bounds, extra), *others)
-                    check_libraries_are_reached(newer_python, uses_of(bounds, extra))
+                try_environment(extra, alone, uses_of(alone, extra))
         check_libraries_are_reached(python, uses_of(together))
     except subprocess.CalledProcessError as failure:
         sys.exit(f"{failure.output}\nA lower bound in pyproject.toml cannot be installed.")

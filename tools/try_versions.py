@@ -38,14 +38,14 @@ PLUGIN = ["tests/testing/test_plugin.py", "-k", "empty_server or nothing_is_impo
 PLUGIN += ["--noconftest", "-c", os.devnull, "--rootdir", "."]  # our own configuration needs pytest 7
 
 ENVIRONMENTS = {  # Python, packages, arguments of pytest
-    "oldest": ("3.11", "redis==4.6.* pytest==7.* pytest-forked pytest-socket", KIT),
+    "oldest": ("3.14", "redis==4.6.* pytest==7.* pytest-forked pytest-socket", KIT),
     "newest": ("3.15", "redis valkey hiredis pytest pytest-socket freezegun gevent", KIT),
-    "lua-5.1": ("3.11", "redis pytest", SCRIPTS),
-    "redis-5": ("3.11", "redis==5.* hiredis pytest==8.*", CLIENTS),
-    "redis-6": ("3.11", "redis==6.* valkey==6.0.* pytest", CLIENTS),
+    "lua-5.1": ("3.14", "redis pytest", SCRIPTS),
+    "redis-5": ("3.14", "redis==5.* hiredis pytest==8.*", CLIENTS),
+    "redis-6": ("3.14", "redis==6.* valkey==6.0.* pytest", CLIENTS),
     "redis-7": ("3.14", "redis==7.* pytest", CLIENTS),
     "fallback": ("3.14", "redis valkey hiredis pytest", ["tests/test_library_fallback.py"]),
-    "pytest-6": ("3.11", "redis pytest==6.2.5", PLUGIN),
+    "pytest-6": ("3.14", "redis pytest==6.2.5", PLUGIN),
 }
 
 

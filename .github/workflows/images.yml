@@ -68,7 +68,10 @@ jobs:
       - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the release step looks up the commit of the proof
-      - run: python3 -m buildtools.release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - run: python -m buildtools.release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
       - uses: azure/setup-helm@v5
       - uses: actions/download-artifact@v8
         with:

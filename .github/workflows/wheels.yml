@@ -26,7 +26,7 @@ jobs:
           fetch-depth: 0 # the release step looks up the commit of the proof
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - if: github.ref_type == 'tag'
         run: python -m buildtools.release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
       - run: python -m pip install "cibuildwheel>=3,<5"
@@ -44,7 +44,7 @@ jobs:
           fetch-depth: 0 # the release step looks up the commit of the proof
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - if: github.ref_type == 'tag'
         run: python -m buildtools.release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
       - run: make dist ARGS=--plain
@@ -60,7 +60,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - uses: actions/download-artifact@v8
         with:
           name: wheels-plain

@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 Release = tuple[int, ...]  # the major and the minor number
 
 TESTED: dict[str, tuple[Release, Release]] = {  # the oldest and the newest
-    "cpython": ((3, 11), (3, 15)),
+    "cpython": ((3, 14), (3, 15)),
     "redis": ((4, 6), (8, 2)),
     "valkey": ((6, 0), (6, 2)),
 }

@@ -9,11 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from support.systems.clusters import NODE_TIMEOUT_MS
 
-T = TypeVar("T")
 TIMEOUT_S: Final = NODE_TIMEOUT_MS / 1000
 OURS: Final = "gossamer"
 REAL: Final = ("redis-server", "valkey-server")
@@ -60,7 +59,7 @@ class Measure(NamedTuple):
         )
 
 
-def side_by_side(tasks: Sequence[Callable[[], T]]) -> list[T]:
+def side_by_side[T](tasks: Sequence[Callable[[], T]]) -> list[T]:
     """Run them at the same time: most of their time goes into waiting. The first error is raised when all are over."""
     with ThreadPoolExecutor(len(tasks)) as pool:
         return [future.result() for future in [pool.submit(task) for task in tasks]]

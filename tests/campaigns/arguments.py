@@ -5,8 +5,6 @@ from collections.abc import Callable, Collection
 
 
 def one_of(known: Collection[str]) -> Callable[[str], str]:
-    """For a positional argument with nargs="*", where `choices` rejects the default before Python 3.12."""
-
     def parse(name: str) -> str:
         if name not in known:
             raise argparse.ArgumentTypeError(f"{name!r} is not one of: {', '.join(known)}")

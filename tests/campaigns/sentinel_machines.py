@@ -129,7 +129,7 @@ class MachineGroup(Group):
                         return False
                 elif role[:2] != [b"slave", address.encode()] or role[3] != b"connected":
                     return False
-        except (OSError, IndexError):
+        except OSError, IndexError:
             return False
         return True
 

@@ -185,7 +185,9 @@ class Stage:
             assert self.do("GET last") == (b"1" if runs else None)
             if runs:
                 replies = [each.raw for each in wire.available()]
-                assert len(replies) == len(wanted) and all(map(bytes.startswith, replies, wanted)), replies
+                assert len(replies) == len(wanted) and all(
+                    map(bytes.startswith, replies, wanted, strict=True)
+                ), replies
         self.turn()
         self.do("FLUSHALL")
         waits = self.engine.waits

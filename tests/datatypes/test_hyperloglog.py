@@ -173,7 +173,7 @@ def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
         if part % 3 == 2:
             data = dense_of(data, registers_of(data))
         unite(union, data)
-        expected = bytes(map(max, expected, registers_of(data)))
+        expected = bytes(map(max, expected, registers_of(data), strict=True))
     assert union == expected
     with pytest.raises(CorruptedHyperLogLog):
         unite(union, EMPTY[:-1] + b"\xfe")

@@ -117,7 +117,7 @@ class Victim:
     def memory_bytes(self) -> int:
         try:
             return self.server.resident_bytes()
-        except (OSError, IndexError):  # it has ended
+        except OSError, IndexError:  # it has ended
             return 0
 
     def restart(self, rng: random.Random) -> None:
@@ -206,7 +206,7 @@ class Campaign:
                 self.counts["heard out"] += 1
         except TimeoutError:
             self.counts["silent replicas"] += 1
-        except (ConnectionError, OSError):
+        except ConnectionError, OSError:
             self.counts["hung up on"] += 1
         if rng.random() < 0.5:
             primary.hang_up()
@@ -224,7 +224,7 @@ class Campaign:
                 primary.send_raw(full_answer(snapshot(5), offset) + told)
                 primary.await_acknowledgement(offset + len(told))
                 break
-            except (ConnectionError, TimeoutError):
+            except ConnectionError, TimeoutError:
                 if time.monotonic() > deadline:
                     raise Defect(
                         f"an honest primary is not followed: {victim.server.log_tail(2500)}"

@@ -29,7 +29,7 @@ from support.servers import ServerProcess
 from support.tools.data_path import do, succeeds
 
 DATA = Path(__file__).parents[1] / "data" / "modules"
-LIBRARIES = ("msgspec", "numpy", "shapely", "Stemmer", "snowballstemmer", "faiss", "re2")
+LIBRARIES = ("msgspec", "numpy", "shapely", "Stemmer", "faiss", "re2")
 
 
 def run_python(code):

@@ -28,7 +28,7 @@ MANIFEST = f"{DIRECTORY}/appendonly.aof.manifest"
 
 
 class Hooks(EngineHooks):
-    def __init__(self, host: "Host") -> None:
+    def __init__(self, host: Host) -> None:
         self.host = host
 
     def disk_error(self) -> bytes | None:
@@ -97,7 +97,7 @@ class Host:
     def manifest(self) -> list[bytes]:
         return self.disk.files[MANIFEST].splitlines()
 
-    def restarted(self) -> "Host":
+    def restarted(self) -> Host:
         return Host(self.disk)
 
 

@@ -105,7 +105,7 @@ def set_acl(path, attribute):
     acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *each) for each in entries)
     try:
         os.setxattr(path, attribute, acl)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         pytest.skip("the file system has no POSIX ACLs")
 
 

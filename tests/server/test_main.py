@@ -31,7 +31,7 @@ def serve(*arguments, **options):
 
 @pytest.mark.processes
 def test_a_start_imports_nothing_that_only_rare_commands_need():
-    # The crash report needs ctypes, which from Python 3.14 on imports threading. Our own import of it would still show.
+    # The crash report needs ctypes, which imports threading. Our own import of it would still show.
     program = "import sys, ctypes; sys.modules.pop('threading', None); "
     program += "import gossamer.cli.main, gossamer.server.main; print(*sys.modules)"
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE_ROOT)}

@@ -144,7 +144,7 @@ def test_a_child_keeps_no_port_busy() -> None:
                 socket.create_connection(address, 1).close()
             except ConnectionRefusedError:
                 return True
-            except (ConnectionResetError, TimeoutError):  # the socket closed meanwhile, or its queue is full
+            except ConnectionResetError, TimeoutError:  # the socket closed meanwhile, or its queue is full
                 pass
             return False
 

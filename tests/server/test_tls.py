@@ -60,7 +60,7 @@ def pair(directory, client_certificate=True, **directives):
         )
     else:
         context = ssl.create_default_context(cafile=str(directory / "ca.crt"))
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python's default
         context.check_hostname = False
     return server, TlsTransport(context, server_side=False)
 
@@ -221,7 +221,7 @@ def test_after_a_failed_reload_the_old_certificate_stays_in_use(certificates, tm
         (tmp_path / "server.crt").write_text("damaged")
         assert client.call("CONFIG", "SET", "tls-cert-file", tmp_path / "server.crt").is_error
         context = ssl.create_default_context(cafile=str(certificates / "ca.crt"))
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the default from Python 3.13 on
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python's default
         context.check_hostname = False
         with socket.create_connection(("127.0.0.1", port), 60) as plain:
             with context.wrap_socket(plain) as peer:

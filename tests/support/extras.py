@@ -6,7 +6,7 @@ from support.servers import PACKAGE_ROOT
 
 MODULES = {
     "ops": "prompt_toolkit zstandard msgpack obstore textual cryptography dns",
-    "search": "msgspec re2 numpy shapely Stemmer snowballstemmer",
+    "search": "msgspec re2 numpy shapely Stemmer",
     "hnsw": "faiss",
     "phonetic": "doublemetaphone",
     "testing": "redis",

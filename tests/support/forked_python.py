@@ -48,7 +48,7 @@ for name in _pytest.config.default_plugins:
 def can_fork():
     try:
         os.close(os.pidfd_open(os.getpid()))
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return False
     return True
 

@@ -51,7 +51,6 @@ USES = [
     Use("numpy", "search", "modules/search/indexing/shape_index", own("a_search_finds[shape]")),
     Use("shapely", "search", "modules/search/indexing/shape_index", own("a_search_finds[shape]")),
     Use("PyStemmer", "search", "modules/search/text/stemming", own("a_search_finds[stem]")),
-    Use("snowballstemmer", "search", "modules/search/text/stemming", own("a_search_finds[stem]")),
     Use("DoubleMetaphone", "phonetic", "modules/search/text/phonetics", own("a_search_finds[sound]")),
     Use("faiss-cpu", "hnsw", "modules/search/vectors/graph", own("a_graph_finds_the_nearest_vectors")),
     Use("redis", "testing", "testing/", own("the_kit_gives_clients_of_a_server_and_of_a_cluster")),

@@ -27,7 +27,6 @@ def released_sources(directory, version):
             f"needs a clone with the history, for commit {commit}: {archive.stderr.decode(errors='replace')}"
         )
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(directory)
     return directory / "src"
 

@@ -22,7 +22,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 from weakref import WeakValueDictionary
 
 import gossamer
@@ -31,8 +31,6 @@ from support.cycles import REPORT_END, REPORT_LINE, without_imports
 from support.fork_server import ForkedProcess, ForkServer
 from support.timeouts import check_timeouts
 from support.wire import Argument, Reply, WireClient, parse_info
-
-T = TypeVar("T")
 
 START_TIMEOUT_S = 60.0
 STARTS_SERVER = "support.servers.start"  # an audit event, because a forked server causes none in this process
@@ -101,7 +99,7 @@ def can_bind(port: int) -> bool:
         return True
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T],
     timeout_s: float = 60.0,
     what: str = "the condition",

@@ -80,7 +80,7 @@ class SteadyWriter(threading.Thread):
                 if connection is None:
                     connection = self.connect()
                 refusal = self.write(connection)
-            except (OSError, IndexError):  # also a partial reply from a server that is just starting
+            except OSError, IndexError:  # also a partial reply from a server that is just starting
                 pass
             if refusal is not None:
                 if connection is not None:

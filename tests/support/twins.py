@@ -18,10 +18,12 @@ def is_close(ours, theirs):
     if ours == theirs or ours.kind != theirs.kind:
         return ours == theirs
     if isinstance(ours.value, list):
-        return len(ours.items()) == len(theirs.items()) and all(map(is_close, ours.items(), theirs.items()))
+        return len(ours.items()) == len(theirs.items()) and all(
+            map(is_close, ours.items(), theirs.items(), strict=True)
+        )
     try:
         return ours.kind != b":" and math.isclose(float(ours.value), float(theirs.value), abs_tol=1e-9)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
 
 

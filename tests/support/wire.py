@@ -218,7 +218,7 @@ class WireClient:
     def send_raw(self, data: bytes) -> None:
         try:
             self.socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             self.closed_by_server = True
 
     def send(self, *argv: Argument) -> None:

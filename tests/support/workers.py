@@ -163,7 +163,7 @@ def supervise(session: pytest.Session, queue: FileQueue, workers: list[Worker]) 
                     worker.receive(session.config)
                 elif worker.has_ended() and not worker.connection.poll():
                     raise EOFError
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 running.remove(worker)
                 if worker.has_ended(waits=True) and not worker.is_done:
                     worker.report_crash(session.config, worker.status)

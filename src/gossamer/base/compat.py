@@ -234,7 +234,7 @@ class Compat:
         """Whether this release is at least `version` of its own product."""
         return series_of(version) <= series_of(self.version.decode())
 
-    def identifying_as(self, as_redis: bool) -> "Compat":
+    def identifying_as(self, as_redis: bool) -> Compat:
         """The same release, identifying itself as Redis or by its own name."""
         return Compat(self.name, as_redis)
 

@@ -8,18 +8,16 @@ import sys
 from typing import Final
 
 # As in pyproject.toml, which a test compares.
-HAS_PYSTEMMER_WHEEL: Final = sys.version_info < (3, 15)
-STEMMER: Final = "PyStemmer>=3.1,<4" if HAS_PYSTEMMER_WHEEL else "snowballstemmer>=3.1,<3.2"
 EXTRAS: Final = {
-    "regex": "google-re2>=1.1",
-    "json": "msgspec>=0.19,<1 google-re2>=1.1",
-    "vectorsets": "numpy>=1.26,<3",
-    "search": f"msgspec>=0.19,<1 google-re2>=1.1 numpy>=2,<3 shapely>=2.1,<3 {STEMMER}",
+    "regex": "google-re2>=1.1.20251105",
+    "json": "msgspec>=0.20,<1 google-re2>=1.1.20251105",
+    "vectorsets": "numpy>=2.3.2,<3",
+    "search": "msgspec>=0.20,<1 google-re2>=1.1.20251105 numpy>=2.3.2,<3 shapely>=2.1.2,<3 PyStemmer>=3.1,<4",
     "compression": "zstandard>=0.24,<1",
     "phonetic": "DoubleMetaphone>=1.2,<2",
     "testing": "redis>=4.6",
     "embedded": "redis>=4.6,!=7.2.0",
-    "ops": "prompt_toolkit>=3.0.19,<4 zstandard>=0.24,<1 msgpack>=1.0.5,<2 obstore>=0.11,<1 textual>=3.1,<9 "
+    "ops": "prompt_toolkit>=3.0.19,<4 zstandard>=0.24,<1 msgpack>=1.1.2,<2 obstore>=0.11,<1 textual>=3.1,<9 "
     "cryptography>=42 dnspython>=2.6,<3",
 }
 

@@ -21,7 +21,7 @@ COPIED_MAX_ITEMS: Final = COPIED_MAX_BYTES // 8
 class AnnouncedItems:
     """An empty iterator. list.extend() makes room for the items that it announces, and gives that back untouched."""
 
-    def __iter__(self) -> "AnnouncedItems":
+    def __iter__(self) -> AnnouncedItems:
         return self
 
     def __next__(self) -> Any:

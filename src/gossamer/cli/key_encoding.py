@@ -12,7 +12,7 @@ def ascii_encoding(text: str) -> str:
     plain = r"key:1 {+-} \u0041"
     try:
         keeps_ascii = (plain.encode() + b"\xff").decode(text, "backslashreplace").startswith(plain)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise ArgumentTypeError(f"not an encoding such as gbk, big5, shift_jis or cp1251: {text}") from None
     if not keeps_ascii:
         raise ArgumentTypeError(f"{text} is not a superset of ASCII")

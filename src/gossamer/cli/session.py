@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import fields, replace
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from gossamer.cli.options import Arguments, Option
 from gossamer.cli.values import duration_s
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from _typeshed import DataclassInstance
 
 Job = Callable[[Session], int]
-Options = TypeVar("Options", bound="DataclassInstance")
 
 WAIT: Final = Option(
     "--wait",
@@ -27,7 +26,7 @@ WAIT: Final = Option(
 )
 
 
-def fields_of(kind: type[Options], arguments: Arguments) -> Options:
+def fields_of[Options: DataclassInstance](kind: type[Options], arguments: Arguments) -> Options:
     """Build a dataclass of options: each option sets the field that its `dest` names."""
     values = {each.name: getattr(arguments, each.name, None) for each in fields(kind)}
     return kind(**{name: value for name, value in values.items() if value is not None})

@@ -224,7 +224,7 @@ class Words:
             found = socket.getaddrinfo(
                 address.host, None, socket.AF_INET if "-4" in self.flags else socket.AF_INET6
             )
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return address
         ips = list(dict.fromkeys(str(each[4][0]) for each in found))
         if len(ips) > 1:

@@ -35,7 +35,7 @@ def moment_ms(text: str) -> int:
 
     try:
         return round(datetime.fromisoformat(text.replace(" UTC", "Z")).astimezone().timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ArgumentTypeError(f"not a time such as '2026-11-22 07:00:00': {text}") from None
 
 

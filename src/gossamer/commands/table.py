@@ -122,11 +122,11 @@ class Command:
         categories: str,
         keys: tuple[KeySpec, ...] = (),
         tips: tuple[bytes, ...] = (),
-        subcommands: "tuple[Command, ...]" = (),
+        subcommands: tuple[Command, ...] = (),
         key_finder: KeyFinder | None = None,
         only: str = "",
         newer: bool = False,
-        declared: "Command | None" = None,
+        declared: Command | None = None,
     ) -> None:
         self.name: bytes = name
         self.full_name: bytes = name
@@ -197,7 +197,7 @@ class Command:
     def exists_in(self, compat: Compat) -> bool:
         return compat.has(self.only)
 
-    def copy_for(self, compat: Compat) -> "Command":
+    def copy_for(self, compat: Compat) -> Command:
         """A copy for one server, with fresh statistics and the subcommands that `compat` has."""
         subcommands = tuple(
             [sub.copy_for(compat) for sub in self.declared_subcommands if sub.exists_in(compat)]

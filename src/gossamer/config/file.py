@@ -273,7 +273,7 @@ class Loader:
                 continue
             try:
                 self.apply_line(number, line, words)
-            except (FileError, UnreadableFile):
+            except FileError, UnreadableFile:
                 raise
             except ConfigError as error:
                 raise FileError(number, line, str(error)) from None

@@ -116,7 +116,7 @@ class Slice:
             del self.offsets[position]
             del self.values[position]
 
-    def rebuilt(self, is_dense: bool) -> "Slice":
+    def rebuilt(self, is_dense: bool) -> Slice:
         other = Slice()
         other.is_dense = is_dense
         other.start = self.offset_at(0)
@@ -159,7 +159,7 @@ class Array(Value):
     def memory_bytes(self) -> i64:
         return self.size_bytes
 
-    def copy(self) -> "Array":
+    def copy(self) -> Array:
         clone = Array(self.limits)
         clone.slice_size = self.slice_size
         clone.cursor = self.cursor

@@ -65,14 +65,14 @@ class Hash(TimedValue):
         self.located_at: i64 = 0
 
     @staticmethod
-    def from_packed(packed: bytes, limits: Limits) -> "Hash":
+    def from_packed(packed: bytes, limits: Limits) -> Hash:
         """A hash over a valid listpack, which comes from the database, an RDB file or a DUMP payload."""
         value = Hash(limits)
         value.pairs = packed
         return value
 
     @staticmethod
-    def from_pairs(flat: list[bytes], limits: Limits) -> "Hash":
+    def from_pairs(flat: list[bytes], limits: Limits) -> Hash:
         """A hash of field, value, field, value ...; a field that is given twice counts once."""
         value = Hash(limits)
         size: i64 = len(flat)
@@ -131,7 +131,7 @@ class Hash(TimedValue):
         if self.table is not None:
             self.table.detach_lists(lists)
 
-    def copy(self) -> "Hash":
+    def copy(self) -> Hash:
         """An independent hash with the same fields."""
         table = self.table
         value = Hash.from_packed(self.pairs, self.limits)
@@ -284,7 +284,7 @@ class Hash(TimedValue):
             return False
         return self.set(field, value)
 
-    def visible(self) -> "Hash":
+    def visible(self) -> Hash:
         """A hash of the fields that are not hidden: this hash, or a copy without expire times."""
         table = self.table
         if table is None or self.hidden_before_ms == 0:

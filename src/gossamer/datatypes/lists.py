@@ -50,16 +50,16 @@ class List(Value):
         self.accounted_saving: i64 = 0  # the saved_bytes() that the database has counted
 
     @staticmethod
-    def create(limits: Limits) -> "List":
+    def create(limits: Limits) -> List:
         return List(limits, listpack.EMPTY)
 
     @staticmethod
-    def from_packed(packed: bytes, limits: Limits) -> "List":
+    def from_packed(packed: bytes, limits: Limits) -> List:
         """A list over the bytes that packed() gave."""
         return List(limits, packed)
 
     @staticmethod
-    def from_loaded(quicklist: Quicklist) -> "List":
+    def from_loaded(quicklist: Quicklist) -> List:
         """A list of nodes that were loaded."""
         result = List(quicklist.limits, listpack.EMPTY)
         result.quicklist = quicklist
@@ -67,7 +67,7 @@ class List(Value):
         return result
 
     @staticmethod
-    def from_elements(elements: list[bytes], limits: Limits) -> "List":
+    def from_elements(elements: list[bytes], limits: Limits) -> List:
         """A list of these elements, with the nodes that pushing them one by one would create."""
         quicklist = Quicklist(limits)
         quicklist.fill(elements)
@@ -110,7 +110,7 @@ class List(Value):
         if self.quicklist is not None:
             lists.append(self.quicklist.nodes)
 
-    def copy(self) -> "List":
+    def copy(self) -> List:
         """An independent list of the same elements."""
         result = List(self.limits, self.lp)
         quicklist = self.quicklist

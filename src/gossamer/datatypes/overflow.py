@@ -52,7 +52,7 @@ class OverflowStore:
         self.free = append(self.free, number)
         self.count -= 1
 
-    def copy(self) -> "OverflowStore":
+    def copy(self) -> OverflowStore:
         """An independent store with the same numbers. All objects must be bytes."""
         clone = OverflowStore()
         for held in self.objects:

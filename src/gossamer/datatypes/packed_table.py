@@ -469,7 +469,7 @@ class PackedTable:
         self.bytes_used += (buckets - 1) * (heap_bytes(0) + 8)
         self.at_key = None
 
-    def copy(self) -> "PackedTable":
+    def copy(self) -> PackedTable:
         """An independent table with the same entries, made without hashing. All payloads must be bytes."""
         assert self.arena is None
         clone = PackedTable(self.extra)

@@ -194,7 +194,7 @@ class PendingRows:
                 at += width
         return result
 
-    def copy(self, tally: Tally) -> "PendingRows":
+    def copy(self, tally: Tally) -> PendingRows:
         """A copy whose memory is counted in `tally`."""
         clone = PendingRows(self.width, tally)
         clone.chunks = self.chunks[:]

@@ -534,7 +534,7 @@ class Quicklist:
             data = listpack.append_many(data, copies(self.back))
         return QuicklistNode(data, node.count, node.size, node.raw)
 
-    def copy(self) -> "Quicklist":
+    def copy(self) -> Quicklist:
         """An independent list of the same elements."""
         self.settle()
         result = Quicklist(self.limits)

@@ -301,7 +301,7 @@ class Page:
             rank += i64(counts[at])
         return at, rank
 
-    def move_tail(self, start: i64, target: "Page") -> None:
+    def move_tail(self, start: i64, target: Page) -> None:
         """Append the chunks from `start` on to `target`, which follows this page or is about to absorb it."""
         i: i64 = start
         size: i64 = len(self.chunks)
@@ -540,7 +540,7 @@ class ScoreIndex:
                 read_chunk(lent(page.chunks[at]), members, scores)
         return members, scores
 
-    def copy(self) -> "ScoreIndex":
+    def copy(self) -> ScoreIndex:
         clone = ScoreIndex()
         last = Page()
         for page in self.pages:

@@ -70,14 +70,14 @@ class Set(TimedValue):
         self.compact: bool = False
 
     @staticmethod
-    def from_intset(packed: bytes, limits: Limits) -> "Set":
+    def from_intset(packed: bytes, limits: Limits) -> Set:
         """A set over a valid intset."""
         value = Set(limits)
         value.data = packed
         return value
 
     @staticmethod
-    def from_listpack(packed: bytes, limits: Limits) -> "Set":
+    def from_listpack(packed: bytes, limits: Limits) -> Set:
         """A set over a valid listpack of distinct members."""
         value = Set(limits)
         value.data = packed
@@ -85,7 +85,7 @@ class Set(TimedValue):
         return value
 
     @staticmethod
-    def from_members(members: list[bytes], limits: Limits) -> "Set":
+    def from_members(members: list[bytes], limits: Limits) -> Set:
         """A set of members in any order; a member that is given twice counts once."""
         value = Set(limits)
         count: i64 = len(members)
@@ -103,7 +103,7 @@ class Set(TimedValue):
         return value
 
     @staticmethod
-    def new_for(member: bytes, expected: i64, limits: Limits) -> "Set":
+    def new_for(member: bytes, expected: i64, limits: Limits) -> Set:
         """An empty set, in the form that suits its first member and the number of members to come."""
         value = Set(limits)
         if not limits.compat.since_72:
@@ -165,7 +165,7 @@ class Set(TimedValue):
         if self.table is not None:
             self.table.detach_lists(lists)
 
-    def copy(self) -> "Set":
+    def copy(self) -> Set:
         """An independent set with the same members."""
         table = self.table
         if table is None:

@@ -65,7 +65,7 @@ class PendingEntry:
         self.consumer_number: i64 = consumer_number
 
     @staticmethod
-    def of_row(row: bytes) -> "PendingEntry":
+    def of_row(row: bytes) -> PendingEntry:
         return PendingEntry(read_i64_le(row, 16), read_i64_le(row, 24), read_i64_le(row, 32))
 
     def row(self, stream_id: bytes) -> bytes:
@@ -300,7 +300,7 @@ class ConsumerGroup:
         self._unassign(stream_id, PendingEntry.of_row(row))
         return True
 
-    def copy(self, tally: Tally) -> "ConsumerGroup":
+    def copy(self, tally: Tally) -> ConsumerGroup:
         """A deep copy whose memory is counted in `tally`."""
         clone = ConsumerGroup(self.last_id, self.entries_read, tally)
         for name, consumer in self.consumers.items():

@@ -110,7 +110,7 @@ class PackedStream(Value):
             return -1
         return size if size < PADDED_FROM_BYTES else (size + PADDING_STEP_BYTES - 1) & -PADDING_STEP_BYTES
 
-    def copy(self) -> "PackedStream":
+    def copy(self) -> PackedStream:
         return PackedStream(self.blocks[:], self.nodes[:])
 
     def free_effort(self) -> i64:

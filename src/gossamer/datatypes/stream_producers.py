@@ -82,14 +82,14 @@ class Producers:
         for producer, message in old:
             self._forget(producer, message)
 
-    def with_limits(self, duration_s: i64, max_size: i64) -> "Producers":
+    def with_limits(self, duration_s: i64, max_size: i64) -> Producers:
         """The same counters with other limits, and no messages."""
         other = Producers(duration_s, max_size)
         other.added = self.added
         other.duplicates = self.duplicates
         return other
 
-    def copy(self) -> "Producers":
+    def copy(self) -> Producers:
         clone = self.with_limits(self.duration_s, self.max_size)
         clone.messages = {producer: known.copy() for producer, known in self.messages.items()}
         clone.tracked = self.tracked

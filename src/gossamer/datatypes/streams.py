@@ -126,7 +126,7 @@ class Stream(Value):
             total += OPEN_NODE_BYTES + open_node.buffer_bytes()
         return total
 
-    def copy(self) -> "Stream":
+    def copy(self) -> Stream:
         """An independent stream with the same content."""
         self.settle()
         stream = Stream(self.nodes[:])

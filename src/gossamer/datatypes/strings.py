@@ -44,7 +44,7 @@ class StringBuffer(Value):
     def memory_bytes(self) -> i64:
         return OBJECT_BYTES + _BYTEARRAY_BYTES + max(self.room, self.size * 9 // 8)
 
-    def copy(self) -> "StringBuffer":
+    def copy(self) -> StringBuffer:
         return StringBuffer(self.value())
 
     def value(self) -> bytes:

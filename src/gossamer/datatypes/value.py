@@ -112,7 +112,7 @@ class Value:
     def memory_bytes(self) -> i64:
         raise NotImplementedError
 
-    def copy(self) -> "Value":
+    def copy(self) -> Value:
         raise NotImplementedError
 
     def free_effort(self) -> i64:

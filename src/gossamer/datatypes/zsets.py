@@ -181,19 +181,19 @@ class ZSet(Value):
         self.last_score: float = 0.0  # the score of the member that add() handled last
 
     @staticmethod
-    def from_packed(packed: bytes, limits: Limits) -> "ZSet":
+    def from_packed(packed: bytes, limits: Limits) -> ZSet:
         """A sorted set over a valid, ordered listpack from the database, an RDB file or a DUMP payload."""
         value = ZSet(limits)
         value.pairs = packed
         return value
 
     @staticmethod
-    def from_entries(members: list[bytes], scores: list[float], limits: Limits) -> "ZSet":
+    def from_entries(members: list[bytes], scores: list[float], limits: Limits) -> ZSet:
         """A sorted set of distinct members in any order, packed where the thresholds allow it."""
         return ZSet.from_vector(members, vec[float](scores), limits)
 
     @staticmethod
-    def from_vector(members: list[bytes], scores: vec[float], limits: Limits) -> "ZSet":
+    def from_vector(members: list[bytes], scores: vec[float], limits: Limits) -> ZSet:
         """from_entries() for scores that are not objects."""
         order = order_of(members, scores)
         value = ZSet(limits)
@@ -249,7 +249,7 @@ class ZSet(Value):
             self.table.detach_lists(lists)
             self.index.detach_lists(lists)
 
-    def copy(self) -> "ZSet":
+    def copy(self) -> ZSet:
         """An independent sorted set with the same members."""
         if self.table is None:
             clone = ZSet.from_packed(self.pairs, self.limits)

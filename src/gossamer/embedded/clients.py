@@ -101,7 +101,7 @@ class AsyncEmbeddedRedis(AsyncRedis):
             try:
                 await asyncio.to_thread(self.opener.join)
                 await asyncio.to_thread(check_password, self.opener, self.connection_pool.connection_kwargs)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self.opener.use = None
                 raise
         return await super().initialize()

@@ -23,7 +23,7 @@ class FrozenValue:
     """`complete` finishes the copy at once, and releases the value."""
 
     def __init__(
-        self, key: bytes, value: bytes | Value, size: i64, complete: Callable[["FrozenValue"], None]
+        self, key: bytes, value: bytes | Value, size: i64, complete: Callable[[FrozenValue], None]
     ) -> None:
         self.key: bytes = key
         self.value: bytes | Value = value

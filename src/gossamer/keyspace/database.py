@@ -679,7 +679,7 @@ class Database:
         self.remove_found()
         return value
 
-    def transfer(self, key: bytes, target: "Database", new_key: bytes, keep: bool) -> None:
+    def transfer(self, key: bytes, target: Database, new_key: bytes, keep: bool) -> None:
         """Move a live key with its expire time and protection to an unused key; with `keep`, copy it.
 
         A moved key keeps its access field, a copy gets a new one.

@@ -45,7 +45,7 @@ class Keyspace:
         self.modules.reloaded(first)
         self.modules.reloaded(second)
 
-    def exchange(self, other: "Keyspace") -> None:
+    def exchange(self, other: Keyspace) -> None:
         """Exchange all databases with those of another keyspace over the same state."""
         for i in range(len(self.databases)):
             a = self.databases[i]
@@ -54,7 +54,7 @@ class Keyspace:
             a.values_bytes, b.values_bytes = b.values_bytes, a.values_bytes
             a.timed_hashes.exchange(b.timed_hashes)
 
-    def retire(self, survivor: "Keyspace") -> None:
+    def retire(self, survivor: Keyspace) -> None:
         """Break the reference cycles of a temporary keyspace that is empty and will not be used again."""
         for database in self.databases:
             database.forget_compressed()

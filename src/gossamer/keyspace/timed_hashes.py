@@ -39,7 +39,7 @@ class TimedHashes:
         self.hashes = None
         self.sets = 0
 
-    def exchange(self, other: "TimedHashes") -> None:
+    def exchange(self, other: TimedHashes) -> None:
         """Swap schedules with another database (SWAPDB)."""
         self.hashes, other.hashes = other.hashes, self.hashes
         self.sets, other.sets = other.sets, self.sets

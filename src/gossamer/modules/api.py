@@ -5,7 +5,7 @@ A key of a module's type (a DataType) holds a ModuleValue, whose `content` is th
 """
 
 from collections.abc import Iterable
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from mypy_extensions import mypyc_attr
 
@@ -106,10 +106,7 @@ class ModuleState(ModuleHooks):
         self.keyspace: Keyspace = keyspace
 
 
-State = TypeVar("State", bound=ModuleState)
-
-
-def module_state(session: Session, state_class: type[State]) -> State:
+def module_state[State: ModuleState](session: Session, state_class: type[State]) -> State:
     """The server's state of that class, up to date with the keys. Fetch it again in each command."""
     return cast(State, session.keyspace.modules.get(state_class))
 

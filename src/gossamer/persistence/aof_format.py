@@ -109,7 +109,7 @@ class ChecksumState:
         self.checksum = 0
         return text
 
-    def copy(self) -> "ChecksumState":
+    def copy(self) -> ChecksumState:
         other = ChecksumState(self.offset, self.checksum)
         other.covered_from = self.covered_from
         return other

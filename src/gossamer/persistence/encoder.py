@@ -30,7 +30,7 @@ class Encoder:
         """`write` for a large value. Nothing else may be written until the last step."""
         raise NotImplementedError
 
-    def branch(self, sink: Callable[[bytes], None]) -> "Encoder":
+    def branch(self, sink: Callable[[bytes], None]) -> Encoder:
         """A second encoder for the same file, whose pieces will be passed to `insert`."""
         raise NotImplementedError
 

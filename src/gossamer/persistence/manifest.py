@@ -91,7 +91,7 @@ class Manifest:
         self.checksum_line: bytes = b""
 
     @staticmethod
-    def parse(text: bytes) -> "Manifest":
+    def parse(text: bytes) -> Manifest:
         """Parse the text of a manifest file. Raises ManifestError."""
         manifest = Manifest()
         if not text:
@@ -168,7 +168,7 @@ class Manifest:
             lines.append(file.line())
         return b"".join(lines)
 
-    def copy(self) -> "Manifest":
+    def copy(self) -> Manifest:
         other = Manifest()
         other.base = self.base
         other.increments = self.increments.copy()

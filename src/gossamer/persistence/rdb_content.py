@@ -146,7 +146,7 @@ class SnapshotContent:
         text += "hashes with expiring fields, which older versions cannot hold. "
         return text + "Redis 7.4 and later need rdb-version 12 for them, Valkey 9 needs rdb-version 80"
 
-    def encoder(self, sink: Callable[[bytes], None], now_s: i64, aof_base: bool) -> "RdbEncoder":
+    def encoder(self, sink: Callable[[bytes], None], now_s: i64, aof_base: bool) -> RdbEncoder:
         settings = self.config.settings
         with_checksum: bool = settings.rdbchecksum or settings.durability == b"quorum"
         writer = Writer(sink, self.version(), settings.rdbcompression, with_checksum)

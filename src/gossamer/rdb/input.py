@@ -120,7 +120,7 @@ class Input:
             self._refill(len(prefix))
         return self.data[self.position : self.position + len(prefix)] == prefix
 
-    def split_off(self) -> "Input":
+    def split_off(self) -> Input:
         """Move the unread bytes to a new Input and return it. This one restarts at offset 0, with an unknown size."""
         rest = Input(b"")
         rest.continue_with(self)
@@ -128,7 +128,7 @@ class Input:
         self.total = _UNKNOWN
         return rest
 
-    def continue_with(self, other: "Input") -> None:
+    def continue_with(self, other: Input) -> None:
         """Continue reading from another input's position."""
         self.data = other.data
         self.position = other.position

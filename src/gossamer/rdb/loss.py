@@ -16,10 +16,10 @@ class Loss:
         self.detail: str = detail
         self.lacks_permission: bool = lacks_permission  # the detail is a refusal by the target's ACL
 
-    def because(self, detail: str, lacks_permission: bool = False) -> "Loss":
+    def because(self, detail: str, lacks_permission: bool = False) -> Loss:
         return Loss(self._summary, detail, lacks_permission)
 
-    def kind(self) -> "Loss":
+    def kind(self) -> Loss:
         """The same without its detail."""
         return Loss(self._summary) if self.detail else self
 

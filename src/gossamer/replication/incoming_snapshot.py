@@ -48,7 +48,7 @@ def ignore_moves(fields: dict[bytes, bytes]) -> None:
 class LinkHandler(OutgoingHandler):
     """Forwards the connection's events to the link."""
 
-    def __init__(self, sync: "IncomingSnapshot") -> None:
+    def __init__(self, sync: IncomingSnapshot) -> None:
         self.sync: IncomingSnapshot = sync
 
     def on_connected(self) -> None:
@@ -74,7 +74,7 @@ class LinkHandler(OutgoingHandler):
 class ArrivingFile(InputFile):
     """A snapshot that is loaded as it arrives. Reads block, while other clients are served."""
 
-    def __init__(self, sync: "IncomingSnapshot", size: i64) -> None:
+    def __init__(self, sync: IncomingSnapshot, size: i64) -> None:
         self.sync: IncomingSnapshot = sync
         self.size: i64 = size
         self.pieces: list[bytes] = []

@@ -72,7 +72,7 @@ RETRY_MS: Final = 1
 class LinkClientTransport(ClientTransport):
     """The link as an engine client, so that CLIENT KILL can close it."""
 
-    def __init__(self, link: "PrimaryLink") -> None:
+    def __init__(self, link: PrimaryLink) -> None:
         self.link: PrimaryLink = link
 
     def close(self) -> None:

@@ -132,7 +132,7 @@ class Replica:
         """The back-length encoding to send. Every Gossamer release reads the long form."""
         return LONG if self.stops_at_errors else self.back_lengths
 
-    def shares_snapshot_with(self, other: "Replica") -> bool:
+    def shares_snapshot_with(self, other: Replica) -> bool:
         return (
             self.filter == other.filter
             and self.version == other.version

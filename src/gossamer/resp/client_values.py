@@ -58,7 +58,7 @@ def whole_reply(data: bytes, start: i64, dialect: i64, encoding: str, errors: st
     """The reply at `start` and its end, which is -1 if it is declined. With an empty `encoding`, strings are bytes."""
     try:
         return value_at(data, start, dialect, encoding, errors, 0)
-    except (ValueError, LookupError, TypeError):  # an invalid number or text, or an aggregate as a map's key
+    except ValueError, LookupError, TypeError:  # an invalid number or text, or an aggregate as a map's key
         return None, -1
 
 

@@ -22,7 +22,7 @@ READING_S: Final = 0.0002  # if reading both clocks takes longer, the process wa
 def monotonic_s() -> float:
     """Monotonic seconds, even if a test has frozen time.monotonic()."""
     if sys.platform == "win32":
-        return clock.perf_counter()  # before Python 3.13, monotonic() advances in steps of 16 ms
+        return clock.perf_counter()
     return clock.clock_gettime(clock.CLOCK_MONOTONIC)
 
 

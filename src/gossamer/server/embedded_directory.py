@@ -178,7 +178,7 @@ class EmbeddedDirectory:
         try:
             with suppress(BlockingIOError):
                 self.connect().close()
-        except (FileNotFoundError, ConnectionError):
+        except FileNotFoundError, ConnectionError:
             return False
         return True
 

@@ -94,7 +94,7 @@ def traceback_lines(error: BaseException) -> list[str]:
     """An exception's traceback; empty if no more files can be opened."""
     try:
         import traceback
-    except (ImportError, OSError):
+    except ImportError, OSError:
         return []
     return traceback.format_exception(error)
 

@@ -88,7 +88,7 @@ class SocketDebuggerBackend(DebuggerBackend):
                 if not data:
                     return None
                 self.parser.feed(data)
-        except (OSError, ProtocolError):
+        except OSError, ProtocolError:
             return None
 
     def write(self, reply: bytes) -> None:

@@ -60,7 +60,7 @@ if TYPE_CHECKING:
 class ServerLoopHooks(LoopHooks):
     """The event loop's callbacks into the server."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Server) -> None:
         self.server: Server = server
 
     def before_wait(self) -> None:
@@ -91,7 +91,7 @@ class ServerLoopHooks(LoopHooks):
 class ServerEngineHooks(EngineHooks):
     """The engine's callbacks into the server."""
 
-    def __init__(self, server: "Server") -> None:
+    def __init__(self, server: Server) -> None:
         self.server: Server = server
 
     def before_flush(self) -> None:

@@ -230,7 +230,7 @@ class SystemBackground(Background):
         self.last = task
         self.tasks.put(task)
 
-    def start(self) -> "queue.SimpleQueue[BackgroundTask]":
+    def start(self) -> queue.SimpleQueue[BackgroundTask]:
         import queue
         import threading
 
@@ -238,7 +238,7 @@ class SystemBackground(Background):
         threading.Thread(target=self.work, args=(tasks,), name="gossamer-disk", daemon=True).start()
         return tasks
 
-    def work(self, tasks: "queue.SimpleQueue[BackgroundTask]") -> None:
+    def work(self, tasks: queue.SimpleQueue[BackgroundTask]) -> None:
         while True:
             tasks.get().perform()
 

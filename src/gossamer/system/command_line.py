@@ -23,7 +23,7 @@ def title_memory() -> tuple[int, int]:
             # Skip the name, which is in parentheses and may contain anything.
             fields = [b"", b"", *file.read().rpartition(b")")[2].split()]
         first, last, environment, end = (int(word) for word in fields[ARGUMENTS_AT - 1 : ARGUMENTS_AT + 3])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0, 0
     if not 0 < first < last:
         return 0, 0

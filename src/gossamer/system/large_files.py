@@ -36,7 +36,7 @@ def close_file(descriptor: int) -> None:
 
             _thread.start_new_thread(free_file, (descriptor,))
             return
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         pass  # a stale file, or no thread is allowed
     os.close(descriptor)
 

@@ -36,7 +36,7 @@ def family_of(host: bytes) -> int | None:
     for family, text in ((socket.AF_INET, host), (socket.AF_INET6, host.partition(b"%")[0])):
         try:
             socket.inet_pton(family, text.decode("ascii"))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         return family
     return None

@@ -100,7 +100,7 @@ def grant_descriptors(wanted: int) -> int:
     for limits in ((wanted, max(wanted, hard)), (granted, hard)):
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # beyond the hard limit, which only root may raise
         return limits[0]
     return soft

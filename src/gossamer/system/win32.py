@@ -298,7 +298,7 @@ def set_suspended(process_id: int, is_suspended: bool) -> None:
             raise failure(code=StatusToError(status))
 
 
-def start_detached(command: list[str], **options: Any) -> "subprocess.Popen[bytes]":
+def start_detached(command: list[str], **options: Any) -> subprocess.Popen[bytes]:
     """Start a process that outlives this console, and this process's job if the job allows that."""
     import subprocess
 

@@ -21,7 +21,7 @@ import weakref
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack
 from importlib.machinery import ModuleSpec, PathFinder
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from gossamer.testing.sentinels import SentinelGroup
     from gossamer.testing.server import Server
 
-T = TypeVar("T")
 MARKER = "gossamer(**options): options of gossamer.Server for this test: compat, users, data, directives of redis.conf"
 COMMANDS_SHOWN = 50
 LOG_LINES_SHOWN = 20
@@ -374,7 +373,7 @@ def redis_group(redis_factory: Callable[..., Any], request: pytest.FixtureReques
     return make_topology(Group, redis_factory, request)
 
 
-def make_topology(kind: type[T], make: Callable[..., Any], request: pytest.FixtureRequest) -> T:
+def make_topology[T](kind: type[T], make: Callable[..., Any], request: pytest.FixtureRequest) -> T:
     """Create a topology with the marker's options, and record the last commands of its servers."""
     if session_of(request.config).url:
         pytest.skip("a topology needs servers in this process, not --gossamer-url")

@@ -252,7 +252,7 @@ class MonitorRequest(PageRequest):
         else:
             try:
                 node = str(json.loads(body)["node"])
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 self.answer(HTTPStatus.BAD_REQUEST, b"Name the node.\n")
                 return
             reading = self.feed().latest

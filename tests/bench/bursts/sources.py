@@ -226,7 +226,7 @@ class TlsConnections(Source):
             if not handshake.advance():
                 return
             self.completed += 1
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             self.closed += 1
         self.end(handshake.socket)
 

@@ -25,7 +25,7 @@ def switch() -> None:
     wait_until(
         lambda: attempt("systemctl", "is-active", "bare.target").returncode == 0, what="systemd", pause_s=0.3
     )
-    run("python3", "-m", "venv", "--clear", "/opt/gossamer")
+    run("/usr/local/bin/python3", "-m", "venv", "--clear", "/opt/gossamer")
     run("/opt/gossamer/bin/pip", "install", "--no-index", "--find-links=/wheels", "gossamer[ops,search]")
     data = Data("redis-server", lambda text: run("redis-cli", text=text))
     try:

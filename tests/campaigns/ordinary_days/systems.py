@@ -201,7 +201,7 @@ class System:
                 if not clients:
                     clients.append(self.connect())
                 request(clients[0], next(numbers))
-            except (redis.RedisError, redis.exceptions.RedisClusterException, OSError, StopIteration):
+            except redis.RedisError, redis.exceptions.RedisClusterException, OSError, StopIteration:
                 close()
                 time.sleep(0.2)
 

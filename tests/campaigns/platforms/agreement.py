@@ -87,12 +87,14 @@ def first_difference(ours: bytes, theirs: bytes) -> str:
 def nearly_equal(ours: Reply, theirs: Reply) -> bool:
     """Equal but for the rounding of float32 sums."""
     if isinstance(ours.value, list) and isinstance(theirs.value, list):
-        return len(ours.value) == len(theirs.value) and all(map(nearly_equal, ours.value, theirs.value))
+        return len(ours.value) == len(theirs.value) and all(
+            map(nearly_equal, ours.value, theirs.value, strict=True)
+        )
     try:
         return ours == theirs or math.isclose(
             float(ours.value), float(theirs.value), rel_tol=1e-5, abs_tol=1e-5
         )
-    except (TypeError, ValueError):  # they are not numbers
+    except TypeError, ValueError:  # they are not numbers
         return False
 
 

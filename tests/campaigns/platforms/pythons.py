@@ -8,7 +8,7 @@ from typing import Final
 from campaigns.platforms import steps
 from campaigns.platforms.steps import ROOT, call, report
 
-VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14", "3.15")
+VERSIONS: Final = ("3.14", "3.15")
 # google-re2 and zstandard have no free-threaded wheels, so the extras that name them are left out.
 FREE_THREADED_VERSION: Final = "3.14"  # the newest for which these packages have wheels
 FREE_THREADED_PACKAGES: Final = ("redis", "pytest", "hypothesis", "msgspec", "numpy", "PyStemmer")

@@ -18,7 +18,7 @@ from campaigns.platforms.steps import (
     require,
 )
 
-VERSION: Final = "3.13"
+VERSION: Final = "3.14"
 TEST_PACKAGES: Final = ("pip", "pytest", "colorama", "hypothesis")
 SUITE: Final = Path(__file__).with_name(
     "windows-tests.txt"

@@ -123,7 +123,7 @@ class Client(threading.Thread):
         is_plain = not self.topology.replicas_reply
         try:
             reply = self.route(tag, [request] if is_plain else [("MULTI",), request, ("ROLE",), ("EXEC",)])
-        except (NotSent, OSError):
+        except NotSent, OSError:
             return None
         if reply.is_error:
             return None

@@ -31,7 +31,7 @@ def memory_field(pid: int, file: str, field: str) -> int:
     """In bytes; 0 for a process that has ended."""
     try:
         return int(Path(f"/proc/{pid}/{file}").read_text().partition(f"\n{field}:")[2].split()[0]) * 1024
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0
 
 

@@ -68,7 +68,7 @@ class World:
         EngineSettings(self.engine, self.config).connect()
         self.engine.add_commands(all_commands())
 
-    def start(self) -> "World":
+    def start(self) -> World:
         start_users(self.engine, self.config)
         return self
 

@@ -2,6 +2,7 @@
 
 import operator
 import re
+import sys
 import zlib
 from pathlib import Path
 from typing import Annotated, TypedDict
@@ -11,6 +12,9 @@ import pytest
 import gossamer
 
 DOCS = Path(__file__).parents[3] / "docs/reference"
+needs_redisvl = pytest.mark.skipif(
+    sys.version_info >= (3, 15), reason="RedisVL has no release for Python 3.15"
+)
 
 
 @pytest.mark.parametrize(
@@ -56,6 +60,7 @@ class State(TypedDict):
     said: Annotated[list, operator.add]
 
 
+@needs_redisvl
 @pytest.mark.slow
 def test_langgraph_resumes_a_thread_from_its_checkpoints(saver):
     from langgraph.graph import START, StateGraph
@@ -71,6 +76,7 @@ def test_langgraph_resumes_a_thread_from_its_checkpoints(saver):
     assert not list(saver.list(one)) and len(list(saver.list(other))) == 3
 
 
+@needs_redisvl
 def test_langgraph_stores_and_finds_memories(store, server):
     ada, bob = ("users", "ada"), ("users", "bob")
     store.put(ada, "food", {"text": "likes green tea"})
@@ -84,6 +90,7 @@ def test_langgraph_stores_and_finds_memories(store, server):
     assert [each.namespace for each in store.search(("users",))] == [bob]
 
 
+@needs_redisvl
 def test_the_semantic_cache_of_redisvl(server):
     from redisvl.extensions.cache.llm import SemanticCache
     from redisvl.utils.vectorize import CustomVectorizer

@@ -29,7 +29,7 @@ class Watching:
         self.readings = Readings()
         self.last: Reading | None = None
 
-    def __enter__(self) -> "Watching":
+    def __enter__(self) -> Watching:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -17,13 +17,11 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.base import build
 from gossamer.cluster.nodes import is_suspect
 from sim.cluster.scale import Member, ScaleSimulator
-
-Result = TypeVar("Result")
 
 NODE_TIMEOUT_MS: Final = 15_000
 IDLE_MS: Final = 1000
@@ -201,7 +199,7 @@ def joining(nodes: int) -> str:
     return f"{nodes} nodes, a chain of MEETs: all {how}, {sent} ({took_s:.0f} s of processor time)"
 
 
-def in_subprocess(function: Callable[..., Result], *arguments: object) -> Result:
+def in_subprocess[Result](function: Callable[..., Result], *arguments: object) -> Result:
     """Call it in a process of its own, which gives its memory back."""
     with ProcessPoolExecutor(1) as pool:
         return pool.submit(function, *arguments).result()

@@ -146,7 +146,7 @@ def restart_from(history: History, image: Image, rng: random.Random) -> History 
     machine = Machine(ModelDisk(image), directives, now_us, history.disk_type)
     try:
         machine.start()
-    except (LoadingFailed, GossamerError, OSError):
+    except LoadingFailed, GossamerError, OSError:
         return None
     drive(machine, rng, 12, rewrites=True)
     return History(machine, history.directives, history.disk_type)

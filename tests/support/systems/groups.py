@@ -20,7 +20,7 @@ def echo_threads(threads: Path) -> int:
     others = [each for each in threads.iterdir() if each.name != threads.parent.name]
     try:
         return sum("futex" not in (each / "wchan").read_text() for each in others)
-    except (FileNotFoundError, ProcessLookupError):  # one has just ended
+    except FileNotFoundError, ProcessLookupError:  # one has just ended
         return 0
 
 

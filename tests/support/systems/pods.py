@@ -165,7 +165,7 @@ class Pods:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
             return opener.open(f"http://{ip}:{self.status_port}/ready", timeout=30).status == 200
-        except (urllib.error.URLError, ConnectionError):
+        except urllib.error.URLError, ConnectionError:
             return False
 
     def wait_ready(self):
@@ -179,7 +179,7 @@ class Pods:
     def accepts(self, ip, password, user=""):
         try:
             return self.call(ip, "PING", user=user, password=password) == b"PONG"
-        except (Refused, Unreachable):
+        except Refused, Unreachable:
             return False
 
     def primary(self):

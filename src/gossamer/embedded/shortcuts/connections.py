@@ -51,7 +51,7 @@ class QuickConnection(CountingConnection):
                 if self.uses_hiredis:
                     return not (self._parser._reader.has_data() or self.poll(0))
             return not self._parser.can_read(0)
-        except (RedisError, OSError, ValueError, AttributeError):
+        except RedisError, OSError, ValueError, AttributeError:
             return False  # closed by the server or another thread: the library finds the same, and reconnects
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:

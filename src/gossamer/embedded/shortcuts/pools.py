@@ -210,5 +210,5 @@ async def is_quiet(connection: Any) -> bool:
     """Whether an asynchronous connection is open and has nothing to read. It never yields to other tasks."""
     try:
         return bool(connection.is_connected and not await connection._parser.can_read())
-    except (RedisError, OSError):
+    except RedisError, OSError:
         return False  # closed by the server: the library finds the same, and reconnects

@@ -29,7 +29,7 @@ class AclLogEntry:
         self.updated_ms: i64 = now_ms
         self.client: bytes = client  # the client's CLIENT LIST line
 
-    def is_like(self, other: "AclLogEntry") -> bool:
+    def is_like(self, other: AclLogEntry) -> bool:
         return (
             self.reason == other.reason
             and self.context == other.context

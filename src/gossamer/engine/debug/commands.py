@@ -291,7 +291,7 @@ def debug_protocol(client: Caller, argv: list[bytes]) -> None:
         )
 
 
-def write_numbers(client: Caller, head: "object") -> None:
+def write_numbers(client: Caller, head: object) -> None:
     """Write three integers after an aggregate header of the given kind."""
     assert callable(head)
     head(3)
@@ -423,7 +423,7 @@ class Subcommand:
 
     def __init__(
         self,
-        function: "object",
+        function: object,
         fewest: int,
         most: int,
         max_if_not_extended: int = 1 << 20,

@@ -130,7 +130,7 @@ class SyntaxChecker:
         )
         self.parse: Any = self.runtime.execute(_PARSE)
 
-    def checked(self, text: bytes, name: bytes, is_main: bool) -> "Source | bytes":
+    def checked(self, text: bytes, name: bytes, is_main: bool) -> Source | bytes:
         """The scanned source, or the error message of Redis's Lua."""
         problem = self.problem(text, name)
         if problem is None or NESTING_REFUSED not in problem:
@@ -223,7 +223,7 @@ def _kind_of_name(text: bytes, start: i64, end: i64) -> i64:
 class _Function:
     """A function being scanned. In Lua 5.1 it has an `arg` table if it declares `...` without using it."""
 
-    def __init__(self, outer: "_Function | None") -> None:
+    def __init__(self, outer: _Function | None) -> None:
         self.outer: _Function | None = outer
         self.blocks: i64 = 0  # the open blocks within it
         self.body_at: i64 = -1  # where the list of parameters ends

@@ -17,7 +17,7 @@ MOVES: Final = 2  # in a group, the request can continue on another member
 SURVIVES_END: Final = 4  # the request still runs after the client's input has ended
 STOPS_READING: Final = 8  # the client's further input stays in its socket meanwhile
 
-REASONS: Final[list["Reason"]] = []
+REASONS: Final[list[Reason]] = []
 
 
 @final

@@ -16,8 +16,7 @@ _format: Final[Callable[..., bytes]] = msgspec.json.format
 
 _STRING: Final = rb'"(?:[^"\\]++|\\.)*+"'
 _STRING_OR_NUMBER: Final = re.compile(_STRING + rb"|-?[0-9][0-9.eE+-]*+")
-# Before Python 3.11.5, a possessive group keeps the position of its last alternative even if that fails: hence (?!).
-_OUTSIDE_STRINGS: Final = re.compile(rb'(?s)(?:[^"]++|' + _STRING + rb"|(?!))*+")
+_OUTSIDE_STRINGS: Final = re.compile(rb'(?s)(?:[^"]++|' + _STRING + rb")*+")
 # msgspec's reason -> ours, and what to add to the offset that msgspec reports to get just past the offending byte.
 _REASONS: Final = {
     "trailing comma in array": ("trailing comma", 1),
@@ -40,7 +39,7 @@ def minify(text: bytes) -> bytes:
         if not text.isascii():
             text.decode()
         return _format(text, indent=-1)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return rewrite(text, False)
 
 

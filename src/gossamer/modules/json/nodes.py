@@ -6,7 +6,7 @@ Functions that change a node return the node that replaces it; a branch is chang
 as JSON strings, with their quotes.
 """
 
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
@@ -61,7 +61,7 @@ class Branch:
         raise NotImplementedError
 
 
-Node: TypeAlias = bytes | Branch
+type Node = bytes | Branch
 
 
 @final

@@ -55,7 +55,7 @@ _EXPECTED_OPERAND: Final = b"decimal, from_current, from_root, boolean_true, boo
 class Term:
     """A step, a condition or an operand."""
 
-    def __init__(self, kind: i64, parts: list["Term"]) -> None:
+    def __init__(self, kind: i64, parts: list[Term]) -> None:
         self.kind: i64 = kind
         self.parts: list[Term] = parts
         self.texts: list[bytes] = []  # member names or a literal, as canonical JSON (parsing.py)

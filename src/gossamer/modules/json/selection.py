@@ -44,7 +44,7 @@ _KEPT_PATTERNS: Final = 16
 class Match:
     """A value and its location: the member `name` of its parent or, if that is empty, the element `index`."""
 
-    def __init__(self, node: Node, parent: "Match | None", name: bytes, index: i64) -> None:
+    def __init__(self, node: Node, parent: Match | None, name: bytes, index: i64) -> None:
         self.node: Node = node
         self.parent: Match | None = parent
         self.name: bytes = name

@@ -66,7 +66,7 @@ def _result(operation: i64, left: bytes, right: bytes) -> bytes:
     if operation == _POWER:
         try:
             result = math.pow(first, second)
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             result = math.nan
     if result - result != 0.0:
         raise CommandError(b"ERR result is not a number")

@@ -300,7 +300,7 @@ def loadchunk(session: Session, argv: list[bytes]) -> None:
             raise CommandError(NOT_FOUND)
         try:
             value = ModuleValue(BLOOM, _from_header(session, chunk))
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             raise CommandError(_BAD_DATA) from None
     else:
         if cursor <= len(chunk):

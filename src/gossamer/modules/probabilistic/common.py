@@ -50,7 +50,7 @@ def allocate(session: Session, size: int) -> bytearray:
     check_size(session, size)
     try:
         return bytearray(size)
-    except (MemoryError, OverflowError):
+    except MemoryError, OverflowError:
         raise CommandError(b"OOM cannot allocate %d bytes" % size) from None
 
 

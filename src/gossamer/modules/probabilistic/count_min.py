@@ -42,7 +42,7 @@ class CountMinSketch:
         self.total = min(self.total + int(amount), INT64_MAX)
         return least
 
-    def merge(self, sources: list["CountMinSketch"], weights: list[int]) -> bool:
+    def merge(self, sources: list[CountMinSketch], weights: list[int]) -> bool:
         """Set the counters to the weighted sum of equally sized sketches. Overflow: False, and no change."""
         total = 0
         for index, source in enumerate(sources):

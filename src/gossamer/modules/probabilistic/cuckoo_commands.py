@@ -276,7 +276,7 @@ def _from_header(session: Session, header: bytes) -> CuckooFilter:
     try:
         items, buckets, deletions, tables, *options = _HEADER.unpack(header)
         cuckoo, sizes = cuckoo_from_header([tables, buckets, items, deletions, *options])
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         raise CommandError(b"Invalid header") from None
     check_size(session, sum(sizes))
     for size in sizes:

@@ -228,7 +228,7 @@ class TDigestCodec(RoundTripCodec):
             require(all(map(math.isfinite, (minimum, maximum, *means))), "mean")
             require(minimum <= maximum and means == sorted(means), "order of nodes")
             digest.minimum, digest.maximum = minimum, maximum
-        digest.replace_nodes(b"".join(map(_NODE.pack, means, weights)))
+        digest.replace_nodes(b"".join(map(_NODE.pack, means, weights, strict=True)))
         return digest
 
     def write(self, writer: FieldWriter, content: TDigest) -> None:

@@ -124,7 +124,7 @@ class TDigest:
         """The memory estimate. It counts half the size of the centroids, which a read caches and a write drops."""
         return len(lent(self.sorted_nodes)) * 13 // 12 + len(self.pending)
 
-    def for_reading(self) -> "TDigest":
+    def for_reading(self) -> TDigest:
         """A copy to read from, so that no centroids are cached in this object."""
         clone = TDigest(self.compression)
         clone.sorted_nodes = self.nodes()
@@ -180,7 +180,7 @@ class TDigest:
             self.sorted_nodes = self.nodes()
             self.pending.clear()
 
-    def absorb(self, other: "TDigest") -> None:
+    def absorb(self, other: TDigest) -> None:
         source = other.centroids()
         start = 0
         while start < len(source):

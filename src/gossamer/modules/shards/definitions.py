@@ -8,15 +8,15 @@ file:  "GOSSAMER-DEFINITIONS 1\\n" | digest of the rest, 8 bytes | the entries (
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 from gossamer.base.errors import ProtocolError
 from gossamer.modules.shards.encoding import decode, encode
 from gossamer.modules.shards.messages import Message
 
-Entries: TypeAlias = dict[bytes, tuple[int, bytes]]
+type Entries = dict[bytes, tuple[int, bytes]]
 # Makes one content from two of a named entry. The result must not depend on their order.
-Join: TypeAlias = Callable[[bytes, bytes, bytes], bytes]
+type Join = Callable[[bytes, bytes, bytes], bytes]
 
 SIGNATURE: Final = b"GOSSAMER-DEFINITIONS 1\n"
 DIGEST_BYTES: Final = 8

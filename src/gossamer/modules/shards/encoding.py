@@ -84,7 +84,7 @@ def decode(data: bytes) -> Any:
     reader = _Reader(data)
     try:
         value = reader.read(0)
-    except (IndexError, TypeError, UnicodeError):  # the input ends, or a key is a list
+    except IndexError, TypeError, UnicodeError:  # the input ends, or a key is a list
         raise ProtocolError(_MALFORMED) from None
     if reader.at != len(data):
         raise ProtocolError(_MALFORMED)

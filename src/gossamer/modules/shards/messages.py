@@ -8,12 +8,12 @@ release can add a field or an operation. Any other change needs a new MESSAGE_VE
 Long lists of rows travel as one field for each column.
 """
 
-from typing import Any, Final, TypeAlias, final
+from typing import Any, Final, final
 
 from gossamer.base.errors import ProtocolError
 
-Message: TypeAlias = dict[str, Any]
-Request: TypeAlias = dict[str, Any]
+type Message = dict[str, Any]
+type Request = dict[str, Any]
 
 MESSAGE_VERSION: Final = 1
 # Every release answers with this text, and coordinators recognize it.

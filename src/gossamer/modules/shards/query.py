@@ -58,7 +58,7 @@ def message_of(answer: Answer) -> Message:
     raise Retry(answer.status, answer.error)
 
 
-def retried(shards: Shards, db_index: int, attempt: Callable[["Query"], Steps[None]]) -> Steps[None]:
+def retried(shards: Shards, db_index: int, attempt: Callable[[Query], Steps[None]]) -> Steps[None]:
     """Run a command's steps until they succeed. They must have no effect that they could not repeat."""
     query = Query(shards, db_index)
     attempts = 0

@@ -9,7 +9,7 @@ Invariant: a client's generator runs only inside that client's command, so it ca
 
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar, final
+from typing import Any, Final, final
 
 from gossamer.base.errors import CommandError
 from gossamer.engine.client import Client
@@ -19,9 +19,8 @@ from gossamer.modules.shards.encoding import encode
 from gossamer.modules.shards.interfaces import ShardNetwork
 from gossamer.modules.shards.messages import UNAVAILABLE, Answer, Request, failure
 
-T = TypeVar("T")
-Step: TypeAlias = dict[bytes, Request] | tuple[dict[bytes, Request], int] | int
-Steps: TypeAlias = Generator[Step, dict[bytes, Answer], T]
+type Step = dict[bytes, Request] | tuple[dict[bytes, Request], int] | int
+type Steps[T] = Generator[Step, dict[bytes, Answer], T]
 
 BUSY_POLL_MS: Final = 10
 NO_LIMIT: Final = 0

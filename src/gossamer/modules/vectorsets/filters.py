@@ -82,7 +82,7 @@ def _remainder(left: float, right: float) -> float:
 def _power(left: float, right: float) -> float:
     try:
         return math.pow(left, right)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         if left < 0 and not right.is_integer():
             return math.nan
         return math.copysign(math.inf, left) if right % 2 == 1 else math.inf
@@ -172,7 +172,7 @@ class Filter:
     def accepts(self, attributes: bytes) -> bool:
         try:
             fields = _parse(attributes.lstrip().decode(errors="surrogateescape"))[0] if attributes else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         if not isinstance(fields, dict):
             return False

@@ -6,7 +6,7 @@ A search follows the links of many rows at a time, because one numpy call costs 
 """
 
 from array import array
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 
@@ -17,7 +17,7 @@ MIN_M: Final = 4
 MAX_M: Final = 4096
 MAX_LEVEL: Final = 16
 
-Layer: TypeAlias = dict[int, "array[int]"]
+type Layer = dict[int, array[int]]
 
 _SCAN_ROWS: Final = 512  # a layer of this size is scanned ...
 _SCAN_ROWS_PER_WIDTH: Final = 8  # ... as is one that a search would mostly visit
@@ -51,7 +51,7 @@ class Graph:
     def capacity(self, level: int) -> int:
         return self.m if level else 2 * self.m
 
-    def links_of(self, row: int) -> list["array[int]"]:
+    def links_of(self, row: int) -> list[array[int]]:
         """A row's links in each of its layers, from the bottom up."""
         return [layer[row] for layer in self.layers if row in layer]
 

@@ -50,7 +50,7 @@ def _read_header(reader: FieldReader) -> tuple[VectorSet, int, bool]:
     return VectorSet(dimensions, quantization, m, projection), count, bool(flags & _HAS_ATTRIBUTES)
 
 
-def _neighbor_ids(reader: FieldReader, numbers: "array[int]") -> list["array[int]"]:
+def _neighbor_ids(reader: FieldReader, numbers: array[int]) -> list[array[int]]:
     layout, top = divmod(numbers[1], 1 << 24)
     if layout > _LAYOUT:
         raise reader.unsupported("a vector set with a newer layout of links")
@@ -64,9 +64,7 @@ def _neighbor_ids(reader: FieldReader, numbers: "array[int]") -> list["array[int
     return layers
 
 
-def _link(
-    reader: FieldReader, graph: Graph, rows: dict[int, int], neighbors: list[list["array[int]"]]
-) -> None:
+def _link(reader: FieldReader, graph: Graph, rows: dict[int, int], neighbors: list[list[array[int]]]) -> None:
     """Create the graph's links. Each is created at the lower-numbered row, and checked against the other row's list."""
     for row, layers in enumerate(neighbors):
         probe = graph.probe_of(row)

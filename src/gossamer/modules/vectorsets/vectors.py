@@ -7,13 +7,13 @@ BLAS adds in an order that depends on the processor. Quantized vectors are there
 scaled afterwards: such sums are exact in any order while they stay below 2**24, which holds up to 1,040 dimensions.
 """
 
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from gossamer.modules.matrices import SPARE_MAX_BYTES, resize_rows
 
-Array: TypeAlias = np.ndarray[Any, Any]
+type Array = np.ndarray[Any, Any]
 
 # Quantizations, numbered as in RDB files.
 FLOAT32: Final = 0

@@ -331,7 +331,7 @@ def reopened(session: Session, server: InspectedServer, access: Access, stack: E
         if access.user in ("", server.connection.login[0] or DEFAULT_USER.decode()):
             server.call("ACL", "LIST")
             return server
-    except (Refused, Unreachable):
+    except Refused, Unreachable:
         pass
     return InspectedServer(server.node, stack.enter_context(session.connect(server.address, access)))
 

@@ -37,7 +37,7 @@ def member_files(servers: Iterable[InspectedServer]) -> dict[str, MemberFiles]:
         try:
             if status_of(server, "replication").quorum.has_member_key:
                 found[str(server)] = files_of(server)
-        except (Refused, Unreachable):
+        except Refused, Unreachable:
             continue  # the caller reports a server that does not answer INFO
     return found
 

@@ -48,7 +48,7 @@ def add_named(
                             InspectedServer(DiscoveredNode(address, role, primary=above), connection)
                         )
                         unless_added.pop_all()
-            except (Unreachable, Refused):
+            except Unreachable, Refused:
                 silent.append(address)
     return silent
 

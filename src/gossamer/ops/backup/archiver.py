@@ -485,7 +485,7 @@ class Archiver:
         try:
             self.is_source_down = False
             positions = self.primaries.positions()
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             self.is_source_down, self.matched_s = True, runtime.monotonic()
             raise
         goals = self.match(positions)

@@ -403,7 +403,7 @@ class Backup:
             if not self.options.has_new_key:  # again, because only now is the system certain
                 refuse_other_key(self.store, catalog, manifest.system, self.options.key)
             self.refuse_older_data(states)
-        except (OtherKey, BackupError):
+        except OtherKey, BackupError:
             remove_backup(self.store, manifest.name)
             raise
         self.order_after(states)

@@ -67,7 +67,7 @@ def flushed_slots(store: Store, backup: Manifest, part: ShardFlush) -> int | Non
         return slot_mask(backup.shards[part.shard].slots)
     try:
         return slot_mask(json.loads(store.get(shard_flush_marker(backup.name, part))))
-    except (Absent, Unreadable, ValueError, TypeError):
+    except Absent, Unreadable, ValueError, TypeError:
         return None
 
 

@@ -268,7 +268,7 @@ def replaying(
             replay.answer_handshake(password)
             yield replay
             replay.finish()
-        except (ConnectionError, TimeoutError, Unreachable):
+        except ConnectionError, TimeoutError, Unreachable:
             raise server.failure(f"cannot replay {name} ({replay.advice() if replay else ADVICE})") from None
 
 

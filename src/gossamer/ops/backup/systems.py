@@ -90,5 +90,5 @@ def runs_elsewhere(backup: Manifest, target: Target, report: ShardReport) -> boo
         return is_apart and (status.is_primary or status.is_linked)
     except Unreachable:
         return False
-    except (Refused, TargetError):
+    except Refused, TargetError:
         return True

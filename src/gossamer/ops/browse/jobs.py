@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import sqlite3
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from gossamer.ops.browse.source import FAILURES, DataSource, SourceRouter
 from gossamer.ops.browse.text import OUT_OF_MEMORY, BrowseError, Document
@@ -112,10 +112,7 @@ class Job:
         }
 
 
-J = TypeVar("J", bound=Job)
-
-
-class Jobs(Generic[J]):
+class Jobs[J: Job]:
     """The jobs of one kind. Of the idle ones, the `limit` most recently used are kept; older ones are dropped."""
 
     def __init__(self, limit: int) -> None:

@@ -36,7 +36,7 @@ def shared_name(addresses: Sequence[Address]) -> tuple[Address, str] | None:
     for address in addresses:
         try:
             hosts = set(() if address.path else runtime.resolve(address.host))
-        except (OSError, UnicodeError):  # only a jump host may know the name
+        except OSError, UnicodeError:  # only a jump host may know the name
             continue
         ipv6 = sum(":" in host for host in hosts)
         if (count := max(ipv6, len(hosts) - ipv6)) > 1:
@@ -116,7 +116,7 @@ class Lookup:
         for kind in kinds:
             try:
                 found |= self.records(name, kind)
-            except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+            except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
                 continue
             except dns.exception.DNSException as error:
                 problems.append(error)

@@ -236,10 +236,10 @@ class KeyMover:
                         copy_keys(
                             source.connection, self.target.connection, source.database, [*payloads], True
                         )
-                    except (Refused, DataError):
+                    except Refused, DataError:
                         self.withdraw(payloads)
                         raise
-            except (Refused, DataError):
+            except Refused, DataError:
                 source.connection.call_each([["CLIENT", "UNPAUSE"], ["UNWATCH"]])
                 raise
             deletions: list[list[Word]] = [["DEL", key] for key in payloads]

@@ -7,14 +7,11 @@ before they are covered. It remains until a run succeeds, and each run reports t
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.view import ClusterView, ranges_of, ranges_text
 from gossamer.ops.common.commands import restore_command
 from gossamer.ops.common.session import Session
-
-Item = TypeVar("Item")
 
 
 class LostSlots:
@@ -88,7 +85,7 @@ class LostSlots:
         )
 
 
-def list_in(content: dict[str, object], name: str, kind: type[Item]) -> list[Item]:
+def list_in[Item](content: dict[str, object], name: str, kind: type[Item]) -> list[Item]:
     """A list in a journal; empty if the journal lacks it or is damaged."""
     found = content.get(name)
     return [each for each in found if isinstance(each, kind)] if isinstance(found, list) else []

@@ -260,7 +260,7 @@ class Journal:
         """The content that the previous run left; empty if that run was completed. `begun` is when it was written."""
         try:
             content = json.loads(self.unwritten or (self.path.read_bytes() if self.path else ""))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
         return content if isinstance(content, dict) else {}
 
@@ -298,5 +298,5 @@ def moves_from_journal(content: object) -> list[Move]:
     """The moves in a journal; none if it is damaged."""
     try:
         return [Move(int(m["slot"]), str(m["source"]), str(m["target"])) for m in content]  # type: ignore[attr-defined]
-    except (TypeError, KeyError, ValueError):
+    except TypeError, KeyError, ValueError:
         return []

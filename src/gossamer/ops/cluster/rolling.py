@@ -201,5 +201,5 @@ def is_back(session: Session, view: ClusterView, member: Member, before: str) ->
             and view.settled()
             and not any(n.is_failing() for m in view.members for n in m.known)
         )
-    except (Unreachable, Refused, NoCluster):
+    except Unreachable, Refused, NoCluster:
         return False

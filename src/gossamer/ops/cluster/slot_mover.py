@@ -522,7 +522,7 @@ class Mover:
                 may_have_served = replica.is_primary or bool(
                     replica.me.primary == target.node_id and replica.message_count(VOTE_REQUESTS)
                 )
-            except (Refused, Unreachable):
+            except Refused, Unreachable:
                 self.silent_replicas.add(replica.node_id)
                 return
             confirmed &= set() if may_have_served else listed_slots(replica, target)

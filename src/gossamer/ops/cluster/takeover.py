@@ -10,7 +10,7 @@ import math
 import re
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.ops.cluster.best_copy import shard_copy
 from gossamer.ops.cluster.move_checks import product_of
@@ -41,8 +41,6 @@ DEFAULT_NODE_TIMEOUT_S: Final = 15.0
 RETRY_TIMEOUTS: Final = 4  # node timeouts between two elections of a Redis replica
 RETRY_MIN_S: Final = 4.0
 
-Replica = TypeVar("Replica", InspectedServer, Member)
-
 
 def read_candidate(replica: ServerInfo) -> Candidate:
     status = status_of(replica)
@@ -50,7 +48,9 @@ def read_candidate(replica: ServerInfo) -> Candidate:
     return replace(candidate, copy=shard_copy(replica, status))
 
 
-def accept_choice(session: Session, choice: Choice[Replica], advice: str) -> Replica:
+def accept_choice[Replica: (InspectedServer, Member)](
+    session: Session, choice: Choice[Replica], advice: str
+) -> Replica:
     """Print why the other replicas were rejected. After an objection, raises Stop with the advice."""
     for replica, reason in choice.rejections:
         session.print_line(f"    Not {replica}: it {reason}.")

@@ -429,7 +429,7 @@ class ClusterView:
                 return None
             try:
                 member = join_member(session, node.address, first.cluster_ids)
-            except (OtherCluster, NoCluster):
+            except OtherCluster, NoCluster:
                 return Unreachable(node.address, OTHER_SERVER, cause=ErrorCause.OTHER_SERVER)
             except Unreachable as error:
                 return error

@@ -111,7 +111,7 @@ def ask(question: str) -> str | None:
     print(printable(question, sys.stdout.encoding or "ascii"), end="", flush=True)
     try:
         line: str = sys.stdin.readline() if sys.stdin else ""
-    except (OSError, UnicodeDecodeError):  # nohup leaves a standard input that cannot be read
+    except OSError, UnicodeDecodeError:  # nohup leaves a standard input that cannot be read
         line = ""
     if not line:
         print()

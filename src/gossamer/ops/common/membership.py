@@ -158,7 +158,7 @@ def refuse_lasting_objection(
 def resolves_to_loopback(address: Address) -> bool:
     try:
         return any(ip.startswith("127.") or ip == "::1" for ip in runtime.resolve(address.host))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
 
 

@@ -13,7 +13,6 @@ from gossamer.ops.common.targets import Access
 FIRST_THREADS: Final = 8  # sshd drops logins when more than ten are under way
 MOST_THREADS: Final = 1024
 STALL_S: Final = 0.02
-Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 
@@ -86,7 +85,7 @@ class GrowingPool:
         return True
 
 
-def in_parallel(
+def in_parallel[Item, Result](
     function: Callable[[Item], Result], items: Iterable[Item], access: Access | None = None
 ) -> list[Result]:
     """The results in the order of the items. After an exception no further call begins, and the first is raised."""

@@ -5,14 +5,12 @@ from __future__ import annotations
 import itertools
 import operator
 from collections.abc import Callable, Iterator
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Word
 
 PASSES_MAX: Final = 4
-
-T = TypeVar("T")
 
 
 class Scannable(Protocol):
@@ -25,7 +23,7 @@ class SlotsKeepMoving(Exception):
     """No pass was complete."""
 
 
-def passes(read_layout: Callable[[], T], is_same: Callable[[T, T], bool] = operator.eq) -> Iterator[int]:
+def passes[T](read_layout: Callable[[], T], is_same: Callable[[T, T], bool] = operator.eq) -> Iterator[int]:
     """Yield the number of each pass over all shards, until no key has moved between shards during one.
 
     SCAN can miss a migrating key on both nodes. `read_layout` returns a value that changes when keys move.

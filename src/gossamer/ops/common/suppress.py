@@ -3,13 +3,10 @@
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from typing import Generic, TypeVar
-
-E = TypeVar("E", bound=Exception)
 
 
 @dataclass(frozen=True)
-class SuppressIf(AbstractContextManager[object], Generic[E]):
+class SuppressIf[E: Exception](AbstractContextManager[object]):
     """A class, because mypy assumes that a `@contextmanager` never suppresses an exception."""
 
     kind: type[E]

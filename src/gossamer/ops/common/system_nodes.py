@@ -153,7 +153,7 @@ def address_named(wanted: Address, known: Sequence[Address]) -> Address | None:
 def resolved(host: str) -> set[str]:
     try:
         return set(runtime.resolve(host))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return set()
 
 

@@ -329,7 +329,7 @@ def are_literal_hosts(hosts: str) -> bool:
             host = parse_address(each).host.partition("%")[0] if each else ""
             if host != "localhost":
                 _socket.inet_pton(_socket.AF_INET6 if ":" in host else _socket.AF_INET, host)
-    except (TargetError, OSError, ValueError):
+    except TargetError, OSError, ValueError:
         return False
     return True
 
@@ -463,7 +463,7 @@ def target_of_url(text: str, access: Access) -> Target:
         port = SENTINEL_PORT if is_sentinel else DEFAULT_PORT
         seeds = tuple(parse_address(host.removesuffix(":"), port) for host in hosts.split(","))
         seeds = tuple(Address(decoded(seed.host), seed.port) for seed in seeds)
-    except (ValueError, TargetError):  # their text may contain a part of the password
+    except ValueError, TargetError:  # their text may contain a part of the password
         raise TargetError(
             f"not a URL: {shown} (in a password, write / as %2F, ? as %3F, # as %23, @ as %40)"
         ) from None

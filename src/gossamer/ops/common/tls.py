@@ -85,7 +85,7 @@ def new_context(tls: Tls) -> ssl.SSLContext:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif tls.ca_file or tls.ca_directory:
-        # Python 3.13 turns strict checks on, which the CAs of some managed services do not pass.
+        # Python turns strict checks on, which the CAs of some managed services do not pass.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         # A private CA signs only its owner's servers, so as in redis-cli its signature is enough.
         context.check_hostname = (

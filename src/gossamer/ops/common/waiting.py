@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.ops.common import runtime
 from gossamer.ops.common.client import Refused
@@ -18,7 +18,6 @@ POLL_S: Final = 0.05
 CHECK_S: Final = 1.0  # between two calls of `has_advanced`
 STALL_S: Final = 60.0  # work has stalled after this long without progress
 PASSES: Final = 4  # for example a periodic save, a replica's snapshot, its repetition, and an AOF rewrite
-T = TypeVar("T")
 
 
 class Counters:
@@ -89,7 +88,7 @@ def wait_for(
     return False
 
 
-def retry_refused(
+def retry_refused[T](
     request: Callable[[], T],
     is_temporary: Callable[[Refused], bool],
     timeout_s: float,

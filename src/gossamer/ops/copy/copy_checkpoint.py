@@ -77,7 +77,7 @@ class Checkpoint:
             ]
             body = ADDED_FIELDS | body
             return Checkpoint(streams, **{each.name: body[each.name] for each in fields(Checkpoint)[1:]})
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             return None
 
 

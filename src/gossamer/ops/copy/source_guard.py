@@ -91,7 +91,7 @@ def recorded(record: bytes, source: System) -> list[ShardPosition]:
             )
             for name, slots, history, offset, process, *flags in json.loads(record)
         ]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         shards = []
     return shards or [
         ShardPosition(str(s.primary.address), ranges_of(s), Copy(0)) for s in data_shards(source)

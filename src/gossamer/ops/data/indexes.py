@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.ops.common.client import Refused, Reply, pairs, text_of
 from gossamer.ops.common.discovery import as_list
@@ -25,14 +25,12 @@ TEMPORARY: Final = LOST_MODULE_DATA.because(
 )
 ALIAS_TAKEN: Final = LOST_MODULE_DATA.because("the index was created, but another one has its alias")
 
-T = TypeVar("T")
-
 
 def has_shared_definitions(router: Router) -> bool:
     return router.is_cluster() and all(router.on_primaries(shares_definitions, 1).values())
 
 
-def for_all_shards(router: Router, action: Callable[[RouterLink], T]) -> list[T]:
+def for_all_shards[T](router: Router, action: Callable[[RouterLink], T]) -> list[T]:
     """Change definitions on every primary, or on one if the cluster passes them on."""
     return list(router.on_primaries(action, 1 if has_shared_definitions(router) else None).values())
 

@@ -30,7 +30,7 @@ def saved_nodes(document: bytes) -> dict[str, SavedNode]:
             )
             for node in json.loads(document)
         }
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         raise ValueError("not a list of nodes") from None
     if not all(0 <= first <= last < SLOT_COUNT for node in nodes.values() for first, last in node.slots):
         raise ValueError("a slot is out of range")

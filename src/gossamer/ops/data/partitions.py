@@ -64,7 +64,7 @@ class Partitions:
     def read(self, partition: int) -> Iterator[bytes]:
         """The chunks of a partition, in the order in which they were written."""
         extents = self.extents[partition]
-        return map(self.read_chunk, extents[::2], extents[1::2])
+        return map(self.read_chunk, extents[::2], extents[1::2], strict=True)
 
     def read_chunk(self, offset: int, size: int) -> bytes:
         assert self.file is not None

@@ -39,7 +39,7 @@ def await_replicas(router: SystemRouter, limit_s: float = 0.0) -> None:
                 with unless_denied():
                     await_replica(link, shard, router.failover_check, limit_s)
                 break
-            except (Unreachable, Refused):  # the caller's check reports a primary that stays away
+            except Unreachable, Refused:  # the caller's check reports a primary that stays away
                 router.refresh()
                 if link.address not in router.addresses:
                     break

@@ -272,7 +272,7 @@ class Router:
             try:
                 self.link(address).open()  # waiting for earlier replies would make the reading imprecise
                 clock = read_clock(self.link(address).call)
-            except (Unreachable, Refused):
+            except Unreachable, Refused:
                 # The caller's own requests wait for the node, or report the failure.
                 known = [clock] if clock else [each for each, _ in self.clock_readings.values()]
                 clock = min(known or self.on_primaries(lambda link: read_clock(link.call)).values())

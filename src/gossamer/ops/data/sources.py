@@ -85,7 +85,7 @@ def failures(name: str) -> Iterator[None]:
     """Turn every failure while reading into a SourceError."""
     try:
         yield
-    except (SourceError, AssertionError, MemoryError):
+    except SourceError, AssertionError, MemoryError:
         raise
     except (Unreachable, Refused, SnapshotRefused, ExtraMissing, DataError, TargetError) as error:
         raise SourceError(str(error)) from None

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from gossamer.base.errors import ProtocolError
 from gossamer.ops.data.dataset import DataError
 from gossamer.resp.write_stream import Unit, UnitParser
-
-T = TypeVar("T")
 
 
 def first_database(aux: dict[bytes, bytes]) -> int:
@@ -18,7 +15,7 @@ def first_database(aux: dict[bytes, bytes]) -> int:
     return int(text) if text.isdigit() else 0
 
 
-def parsed(parse: Callable[[bytes], T], data: bytes) -> T:
+def parsed[T](parse: Callable[[bytes], T], data: bytes) -> T:
     try:
         return parse(data)
     except ProtocolError as error:

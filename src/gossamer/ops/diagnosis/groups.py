@@ -94,5 +94,5 @@ def clock_text(at: float, now: float) -> str:
         return time.strftime(
             "%H:%M:%S" if moment[:3] == time.localtime(now)[:3] else "%Y-%m-%d %H:%M:%S", moment
         )
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return f"{at:.0f}"

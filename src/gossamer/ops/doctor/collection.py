@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.ops.admin.group_files import MemberFiles, member_files
 from gossamer.ops.admin.replication_login import refused_by_shards, stale_logins
@@ -73,7 +73,6 @@ PAUSE_TEST_S: Final = 0.5
 FULL_TEST_S: Final = 0.5
 FULL_REPLY: Final = b"-ERR max number of clients"  # Gossamer sends it as plain text
 WRONG_PASSWORD: Final = ErrorReply(b"WRONGPASS ACL LIST does not have this password")
-Result = TypeVar("Result")
 
 
 @dataclass
@@ -206,7 +205,7 @@ def write_rates(first: Sample, last: Sample) -> dict[str, float]:
     return rates
 
 
-def in_time(
+def in_time[Result](
     monitor: Monitor,
     evidence: Evidence,
     what: str,

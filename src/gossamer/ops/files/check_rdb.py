@@ -57,7 +57,7 @@ def time_text(seconds: int) -> str:
     """A Unix time as UTC text; "no time" if it is out of range."""
     try:
         return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return "no time"
 
 

@@ -157,7 +157,7 @@ def time_text(unix_ms: int) -> str:
         return ""
     try:
         return datetime.fromtimestamp(unix_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return str(unix_ms)
 
 

@@ -59,7 +59,7 @@ def quorum_log(release: Release, directory: Path) -> MemberCopy | None:
     try:
         copy = MemberCopy(str(directory))
         copy.inspect()
-    except (Stop, LocationError):
+    except Stop, LocationError:
         return None
     return copy
 

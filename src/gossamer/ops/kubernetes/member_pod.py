@@ -104,7 +104,7 @@ class MemberPod(ServerPod):
         try:
             with connect(other, self.credentials.access()) as connection:
                 return status_of(connection, "replication").quorum
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             return None
 
     def drain(self, end_s: float) -> None:

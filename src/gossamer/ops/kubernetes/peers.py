@@ -91,7 +91,7 @@ class Observer:
             return Peer(**{key: status[key] for key in REPORTED if key in status})  # 0.3.0 reports fewer
         except ConnectionRefusedError:  # a pod from the manifests of Gossamer 0.2.0 has no status port
             return Peer("")
-        except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
+        except OSError, http.client.HTTPException, ValueError, KeyError, TypeError:
             return None
         finally:
             connection.close()
@@ -103,7 +103,7 @@ class Observer:
         try:
             with connect(address, self.credentials.access()) as connection:
                 status = status_of(connection)
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             return peer if peer.name else None
         return with_status(replace(peer, name=address.hostname or address.host), status)
 
@@ -122,7 +122,7 @@ class Observer:
                 replicas = flags_by_host(connection.call("SENTINEL", "REPLICAS", group))
                 sentinels = flags_by_host(connection.call("SENTINEL", "SENTINELS", group))
                 is_in_tilt = info_of(connection, "sentinel")["sentinel_tilt"] == "1"
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             return None
         epoch = int(text_of(entry["config-epoch"]))
         return SentinelView(

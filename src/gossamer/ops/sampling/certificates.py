@@ -38,7 +38,7 @@ def validity_fields(der: bytes) -> dict[str, str]:
         texts = [content.decode() for _, content in elements(signed[3])]
         full = [text if len(text) > 13 else ("19" if text >= "50" else "20") + text for text in texts]
         begins, expires = (calendar.timegm(time.strptime(text, "%Y%m%d%H%M%SZ")) for text in full)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return {}
     return {BEGINS: str(begins), EXPIRES: str(expires)}
 

@@ -150,7 +150,7 @@ class KeySampler:
                 reply = connection.call(
                     "CLUSTER", "SLOT-STATS", "ORDERBY", "CPU-USEC", "LIMIT", SLOTS_SHOWN, "DESC"
                 )
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             return []
         rows = []
         for entry in reply if isinstance(reply, list) else []:

@@ -70,7 +70,7 @@ def moment_text(second: int) -> str:
     """A time of the server, in local time."""
     try:
         return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(second))
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return str(second)
 
 

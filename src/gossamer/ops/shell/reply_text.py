@@ -7,11 +7,11 @@ from __future__ import annotations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Final, TypeAlias
+    from typing import Final
 
     from gossamer.resp.reply_reader import KindReply
 
-    Reply: TypeAlias = "KindReply | Scalar"
+    type Reply = KindReply | Scalar
 
 RAW: Final = "raw"
 STANDARD: Final = "standard"

@@ -52,7 +52,7 @@ class TerminalShell(Shell):
         sys.stdout.flush()
         try:
             subprocess.run(split_command(os.environ.get("PAGER") or "less -FRX"), input=data, check=False)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             super().write(data)
 
     def receive(self) -> Reply:
@@ -88,7 +88,7 @@ class TerminalShell(Shell):
                 found += names[:: 2 if key else 1]
                 if cursor == b"0" or len(found) >= FOUND_MAX:
                     break
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             self.completion_connection = None
         return sorted(found)[:FOUND_MAX]
 
@@ -147,7 +147,7 @@ def read_lines(
     def answer(question: str) -> str:
         try:
             return read_answer(question)
-        except (KeyboardInterrupt, EOFError):
+        except KeyboardInterrupt, EOFError:
             return ""
 
     while True:

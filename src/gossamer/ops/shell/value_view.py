@@ -27,7 +27,7 @@ def explain(data: bytes, depth: int = 0) -> str:
     if data[:1] in (b"{", b"["):
         try:
             return json.dumps(json.loads(data), indent=2, ensure_ascii=False)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return ""
     data = data.removeprefix(b"!")  # cachelib's prefix of a pickle
     if len(data) > 2 and data[0] == 0x80 and data[1] in PICKLE_PROTOCOLS and data.endswith(b"."):

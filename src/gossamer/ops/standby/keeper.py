@@ -102,7 +102,7 @@ class SiteKeeper:
         outage: Exception | None = None
         try:
             self.look_after()
-        except (Superseded, StandbyChanged):  # the next check reads the new state
+        except Superseded, StandbyChanged:  # the next check reads the new state
             self.disconnect()
         except FAILURES as error:
             outage = error if self.site is None else None

@@ -174,7 +174,7 @@ class Record:
                 for slot in map(int, json.loads(self.values.get(b"slots", b"[]")))
                 if 0 <= slot < SLOT_COUNT
             ]
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return []
 
     def saved(self) -> Saved | None:

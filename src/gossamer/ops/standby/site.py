@@ -410,7 +410,7 @@ class Site:
                     name = client.get("name", "")
                     if name.startswith(CLIENT_PREFIX) and not name.startswith(CLIENT_PREFIX + self.token):
                         connection.call("CLIENT", "KILL", "ID", client["id"])
-        except (Unreachable, Refused):
+        except Unreachable, Refused:
             if is_primary:  # a replica takes no writes
                 raise
 

@@ -262,7 +262,7 @@ class Switchover:
         def asked(link: RouterLink) -> Info:
             try:
                 return info_of(link, "replication")
-            except (Unreachable, Refused):
+            except Unreachable, Refused:
                 return NO_INFO
 
         with site.lock:

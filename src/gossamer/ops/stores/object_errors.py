@@ -9,7 +9,7 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from gossamer.ops.common.errors import TLS_FAILURES, ErrorCause
 from gossamer.ops.stores.retries import TemporaryFailure
@@ -58,8 +58,6 @@ NETWORK_CAUSES: Final = (  # (pattern, explanation, cause); the first pattern fo
     ("kind: (Request|Interrupted|Body)|hyper::Error", "the connection was lost", ErrorCause.RESET),
 )
 BODY_MAX: Final = 200
-
-T = TypeVar("T")
 
 
 class ChecksumRequired(Exception):
@@ -117,7 +115,7 @@ def object_refusal(error: Exception) -> ObjectRefused | None:
     return ObjectRefused(found.reason)
 
 
-def translated(call: Callable[[], T]) -> T:
+def translated[T](call: Callable[[], T]) -> T:
     """Call the library. Turn its errors into TemporaryFailure, or re-raise permanent ones with a readable message."""
     try:
         return call()

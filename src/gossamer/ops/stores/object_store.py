@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
-from typing import IO, Any, Final, TypeVar
+from typing import IO, Any, Final
 from urllib.parse import unquote, urlsplit
 
 from gossamer.base.extras import install_command
@@ -58,8 +58,6 @@ CLIENT_OPTIONS: Final = (
     "allow_http", "timeout", "read_timeout", "connect_timeout", "proxy_url", "proxy_excludes",
     "proxy_ca_certificate",
 )  # fmt: skip
-
-T = TypeVar("T")
 
 
 class ExtraMissing(Exception):
@@ -231,7 +229,7 @@ def aws_session() -> Any:
     return importlib.import_module("botocore.session").get_session()
 
 
-def request(retries: Retries, step: Callable[[], T]) -> T:
+def request[T](retries: Retries, step: Callable[[], T]) -> T:
     """Run a repeatable call of the library; waits while the store is unavailable."""
     return retries.run(partial(translated, step))
 

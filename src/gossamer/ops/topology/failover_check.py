@@ -49,7 +49,7 @@ class FailoverInProgress(DataError):
     """The primary may discard what is written to it now."""
 
 
-def is_replaced(before: Mapping[T, Info], after: Mapping[T, Info]) -> bool:
+def is_replaced[T](before: Mapping[T, Info], after: Mapping[T, Info]) -> bool:
     """Whether a primary is no longer one, or was a replica in between. The values are the primaries' INFO."""
     return any(
         name not in after

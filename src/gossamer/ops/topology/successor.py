@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from gossamer.base.copies import CONTINUES, Copy, relation
 from gossamer.ops.common.replication import ReplicationStatus, copy_rank
@@ -18,7 +18,6 @@ NO_PRIORITY: Final = "has replica-priority 0"
 UNSYNCHRONIZED: Final = "is empty and has not synchronized"
 NO_FAILOVER: Final = "has cluster-replica-no-failover yes"
 NO_MEMBER: Final = "is not a member of the shard's quorum, so it may lack acknowledged writes"
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -37,7 +36,7 @@ class Candidate:
 
 
 @dataclass(frozen=True)
-class Choice(Generic[T]):
+class Choice[T]:
     best: T
     objection: str  # if there is one, nothing may be promoted unless the user names it
     rejections: list[tuple[T, str]]  # the other replicas, each with the reason
@@ -77,7 +76,7 @@ def candidate_of(status: ReplicationStatus, refuses_failover: bool = False) -> C
     )
 
 
-def choose_successor(
+def choose_successor[T](
     replicas: Iterable[T],
     describe: Callable[[T], Candidate],
     is_handover: bool = False,

@@ -13,7 +13,7 @@ from gossamer.base.processes import Background, BackgroundTask
 class FileTask(BackgroundTask):
     """A write, or any other call if `data` is empty."""
 
-    def __init__(self, file: "BackgroundFile", data: bytes, call: Callable[[], None] | None) -> None:
+    def __init__(self, file: BackgroundFile, data: bytes, call: Callable[[], None] | None) -> None:
         super().__init__()
         self.file: BackgroundFile = file
         self.data: bytes = data

@@ -62,7 +62,7 @@ class Tally:
         if is_expiring:
             self.expiring += 1
 
-    def add_summary(self, other: "Tally") -> None:
+    def add_summary(self, other: Tally) -> None:
         self.keys += other.keys
         self.memory_bytes += other.memory_bytes
         self.elements += other.elements

@@ -89,7 +89,7 @@ class SharedCopy:
                 return
             if decode_vote(vote).log_term <= self.state.version.term:
                 return
-        except (OSError, MalformedMessage):
+        except OSError, MalformedMessage:
             return  # loading the log reports it
         self.log.warning(
             f"Discarding {self.file.name}: since it was written, this member has run without sharing users and "

@@ -74,7 +74,7 @@ class SharedValues:
             acl = self.engine.acl
             try:
                 meaning = user_meaning(acl.with_rules(acl.new_user(b""), rules.split(b" ")))
-            except (OpenParenthesis, RuleRefused):
+            except OpenParenthesis, RuleRefused:
                 meaning = rules
             if len(self.meanings) >= MEANINGS_MAX:
                 self.meanings.clear()

@@ -472,7 +472,7 @@ class BusConnection(OutgoingHandler):
         else:
             try:
                 taken = sock.send(chunk)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 taken = 0
             except OSError:
                 pass  # drop the data; the next read reports the error

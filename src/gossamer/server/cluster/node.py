@@ -264,7 +264,7 @@ class SystemClusterBackend(ClusterBackend):
         for family in (socket.AF_INET, socket.AF_INET6):
             try:
                 return socket.inet_ntop(family, socket.inet_pton(family, name)).encode()
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue
         return b""
 

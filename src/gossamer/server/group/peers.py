@@ -35,7 +35,7 @@ LOOK_UP_TICKS: Final = 10  # a check may take this much longer than the election
 
 @final
 class HeartbeatConnection(MemberConnection):
-    def __init__(self, peer: "Peer", ip: bytes = b"") -> None:
+    def __init__(self, peer: Peer, ip: bytes = b"") -> None:
         self.elector: Elector = peer.elector
         self.when_heard: Callable[[HeartbeatConnection, Heartbeat], None] = peer.when_heard
         self.unanswered: i64 = 0
@@ -86,7 +86,7 @@ class HeartbeatConnection(MemberConnection):
 
 @final
 class EchoConnection(MemberConnection):
-    def __init__(self, peer: "Peer") -> None:
+    def __init__(self, peer: Peer) -> None:
         self.elector: Elector = peer.elector
         super().__init__(peer.environment, peer.link, peer.address, b"ECHO")
 

@@ -165,7 +165,7 @@ class Publication(OutgoingHandler):
                         self.close()
                         return
                 self.sharing.on_request(subscriber, frame.kind, frame.payload)
-        except (ProtocolError, MalformedMessage):
+        except ProtocolError, MalformedMessage:
             self.engine.backends.log.warning(
                 "Closing a member's link for the shared state: malformed message"
             )

@@ -136,7 +136,7 @@ class ForwardedClient(Relay):
             fields = read_fields(connection, session + self.kept_input)
             restore_session(connection, fields)
             self.uplink.suspensions.restore(client, fields, True)
-        except (CommandError, ProtocolError):
+        except CommandError, ProtocolError:
             client.close_soon()  # no reply may be due, so an error could be mistaken for a later one
             return
         connection.read_again()

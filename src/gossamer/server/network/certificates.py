@@ -17,7 +17,7 @@ def certificates_in(path: bytes) -> list[tuple[int, bytes]]:
         with open(path, "rb") as file:
             blocks = re.findall(rb"-----BEGIN CERTIFICATE-----([^-]+)", file.read())
         return [expiry_and_serial(base64.b64decode(block)) for block in blocks]
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return []  # OpenSSL has accepted what it needs; INFO shows `none`
 
 

@@ -144,7 +144,7 @@ DISCARDED_BYTES: Final = 1 << 50  # what a broken socket counts as having taken,
 FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
 
 
-def is_closed(connection: "Connection") -> bool:
+def is_closed(connection: Connection) -> bool:
     """Whether the connection is closed. A function, since mypyc would optimize a repeated inline test away."""
     return connection.closed
 
@@ -158,7 +158,7 @@ def stops_reading(client: Client) -> bool:
 class ConnectionTransport(ClientTransport):
     """The ClientTransport of a socket connection."""
 
-    def __init__(self, connection: "Connection") -> None:
+    def __init__(self, connection: Connection) -> None:
         self.connection: Connection = connection
 
     def close(self) -> None:
@@ -312,7 +312,7 @@ class Connection(ClientEndpoint):
         asked = self.next_read_bytes()
         try:
             data = receive(self.socket, self.direct, asked) if self.read_index < 0 else self.take_read_ahead()
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return False
         except OSError:
             self.close()
@@ -823,7 +823,7 @@ class Connection(ClientEndpoint):
                 sent = transmit_pieces(self.socket, self.direct, data)
             else:
                 sent = self.socket.sendmsg(data[:PIECES_MAX])  # type: ignore[attr-defined,unused-ignore]
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except OSError:
             if stops_reading(self.client):
@@ -901,7 +901,7 @@ class Connection(ClientEndpoint):
                 self.unsent.write_gathered(self.socket.sendmsg)  # type: ignore[attr-defined,unused-ignore]
             else:
                 self.unsent.write(self.socket.send)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             pass
         except OSError:
             if not stops_reading(self.client):

@@ -26,7 +26,7 @@ SILENT_US: Final = 50_000  # less than the shortest timeout of a caller
 class Attempt(Endpoint):
     """A socket that is connecting to one address."""
 
-    def __init__(self, dialer: "Dialer", ip: str, sock: socket.socket) -> None:
+    def __init__(self, dialer: Dialer, ip: str, sock: socket.socket) -> None:
         self.dialer: Dialer = dialer
         self.ip: str = ip
         self.socket: socket.socket = sock

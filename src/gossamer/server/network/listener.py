@@ -91,7 +91,7 @@ class Listener(Endpoint):
                 else:
                     descriptor, peer = accept_descriptor()
                     accepted = cast(socket.socket, BARE_SOCKET(self.family, STREAM, 0, descriptor))
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return False
             except ConnectionError:
                 continue  # this peer is gone already

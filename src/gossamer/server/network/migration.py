@@ -105,7 +105,7 @@ class SocketTargets(MigrationTargets):
                 self.close(list(self.kept)[self.rng.below(len(self.kept))])
             try:
                 target = SocketTarget(self.open(host, port, seconds(timeout_ms)))
-            except (OSError, TlsError, UnicodeError):
+            except OSError, TlsError, UnicodeError:
                 return None
             self.kept[name] = target
             self.descriptors.links += 1
@@ -136,7 +136,7 @@ class SocketTargets(MigrationTargets):
         try:
             sock.settimeout(max(0.001, until - time.monotonic()))
             return self.over_tls(sock) if self.config.settings.tls_cluster else sock
-        except (OSError, TlsError):
+        except OSError, TlsError:
             sock.close()
             candidates.give_up()
             raise

@@ -117,7 +117,7 @@ class OutgoingConnection(Endpoint):
             return
         try:
             self.unsent.write(sock.send)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except OSError as error:
             self.lose(error.strerror or str(error))
@@ -201,7 +201,7 @@ class OutgoingConnection(Endpoint):
             return False
         try:
             data = sock.recv(OUTGOING_READ_BYTES)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return False
         except OSError as error:
             self.lose(error.strerror or str(error))
@@ -240,7 +240,7 @@ class OutgoingConnection(Endpoint):
         if self.connected and self.unsent.size == 0:
             try:
                 sent = self.socket.send(data)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 sent = 0
             except OSError:
                 sent = len(data)  # drop the data; the next read reports the error

@@ -66,7 +66,7 @@ def client_context(config: Config) -> ssl.SSLContext:
 def file_version(path: bytes) -> bytes:
     try:
         status = os.stat(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""
     return b"%d %d %d %d" % (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 
@@ -96,7 +96,7 @@ def check_client_certificate(config: Config) -> None:
         )
 
 
-def base_context(config: Config, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
+def base_context(config: Config, protocol: ssl._SSLMethod) -> ssl.SSLContext:
     """A context with the protocol versions and ciphers, which are the same for both directions."""
     context = ssl.SSLContext(protocol)
     context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION | ssl.OP_SINGLE_DH_USE
@@ -148,7 +148,7 @@ def set_groups(context: ssl.SSLContext, groups: str) -> None:
     setter = getattr(context, "set_groups", None)
     try:
         (setter or context.set_ecdh_curve)(groups)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         hint = "" if setter else "; this version of Python takes one curve, such as prime256v1"
         raise TlsError(f"Failed to configure tls-groups: {groups}{hint}") from None
 

@@ -51,7 +51,7 @@ def find_trim() -> Callable[[int], object]:
             trim = ctypes.CDLL(None).malloc_trim
             trim.argtypes = [ctypes.c_size_t]
             return trim
-        except (ImportError, OSError, AttributeError):
+        except ImportError, OSError, AttributeError:
             pass  # another C library
     return abs
 

@@ -126,7 +126,7 @@ def end_with(parent_id: int) -> None:
             import ctypes  # imported only in the child
 
             ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             pass  # a system without it
     if os.getppid() != parent_id:
         os._exit(1)

@@ -217,7 +217,7 @@ def take_over_heap() -> Heap | None:
         statistics.restype = MallocStatistics
         with open("/proc/self/maps", "rb") as file:
             starts = [int(line.partition(b"-")[0], 16) for line in file if line.endswith(b" [heap]\n")]
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     before = statistics().used_bytes
     probe = library.malloc(PROBE_BYTES)

@@ -29,5 +29,5 @@ def disable_huge_pages() -> bool:
 
         arguments = [ctypes.c_ulong(number) for number in (1, 0, 0, 0)]
         return bool(ctypes.CDLL(None).prctl(PR_SET_THP_DISABLE, *arguments) == 0)
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return False

@@ -19,7 +19,7 @@ def release_start_code() -> None:
         advise = ctypes.CDLL(None).madvise
         with open("/proc/self/maps") as file:
             lines = file.read().splitlines()
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return
     advise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
     for line in lines:

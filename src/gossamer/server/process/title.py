@@ -88,5 +88,5 @@ class ProcessTitle:
         overwrite(self.start, self.size, expanded(self.config, name))
         try:
             ctypes.CDLL(None).prctl(PR_SET_NAME, os.path.basename(name)[:NAME_MAX_BYTES], 0, 0, 0)
-        except (OSError, AttributeError):
+        except OSError, AttributeError:
             return

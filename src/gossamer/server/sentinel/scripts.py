@@ -73,7 +73,7 @@ class SentinelScripts:
         job.not_before_ms = 0
         try:
             child = subprocess.Popen(job.argv, stdin=subprocess.DEVNULL)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.finish(job, 0, EXIT_NOT_STARTED)
             return
         job.running = True

@@ -49,7 +49,7 @@ RESIZE_MS: Final = 1000
 class SentinelLoopHooks(LoopHooks):
     """The event loop's callbacks into the Sentinel."""
 
-    def __init__(self, server: "SentinelServer") -> None:
+    def __init__(self, server: SentinelServer) -> None:
         self.server: SentinelServer = server
 
     def log_closing(self, client: Client, reason: str) -> None:
@@ -63,7 +63,7 @@ class SentinelLoopHooks(LoopHooks):
 class SentinelEngineHooks(EngineHooks):
     """The engine's callbacks into the Sentinel."""
 
-    def __init__(self, server: "SentinelServer") -> None:
+    def __init__(self, server: SentinelServer) -> None:
         self.server: SentinelServer = server
 
     def before_flush(self) -> None:

@@ -264,7 +264,7 @@ class MemoryPoller(Poller):
             self.writers and any(not self.sockets[n].is_connecting for n in self.writers)
         ):
             return True
-        # The garbage collector may close a client meanwhile. In CPython 3.11, that can corrupt the result of `copy()`.
+        # The garbage collector may close a client meanwhile.
         for number, sock in dict(self.ready).items():
             if sock.has_arrivals():
                 return True

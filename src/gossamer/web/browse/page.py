@@ -185,7 +185,7 @@ class BrowseRequest(MonitorRequest):
             with self.reporting_errors():
                 try:
                     given = Parameters(self.page.workspace, json.loads(body))
-                except (ValueError, RecursionError):
+                except ValueError, RecursionError:
                     raise BrowseError("The request is not valid JSON.") from None
                 if name in ROUTES:
                     self.answer_json(ROUTES[name](given))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 import time
-from typing import Final, TypeVar
+from typing import Final
 
 from gossamer.ops.browse.editing.duplicates import duplicate
 from gossamer.ops.browse.jobs import Job
@@ -22,10 +22,8 @@ from gossamer.web.serving import PageRequest
 PIECE_BYTES: Final = 1 << 18
 NAME_CHARACTERS: Final = 200
 
-J = TypeVar("J", bound=Job)
 
-
-def transfer(workspace: Workspace, job_id: str, kind: type[J]) -> J:
+def transfer[J: Job](workspace: Workspace, job_id: str, kind: type[J]) -> J:
     if not isinstance(job := workspace.transfers.get(job_id), kind):
         raise BrowseError("The id belongs to another kind of transfer.")
     return job

@@ -9,9 +9,11 @@ cd "$W"
 
 if [ ! -e root.done ]; then
     packages=(podman buildah crun netavark aardvark-dns python3-yaml python3-dotenv iptables iproute2 procps busybox-static
-        systemd redis-server python3-venv)
+        systemd redis-server)
     download debs-machine "${packages[@]}"
     make_root root debs-machine "${packages[@]}"
+    add_python root # Debian's is too old for Gossamer
+    ln -s "python$version" root/usr/local/bin/python3
     # Debian's podman-compose knows no network aliases.
     "$PYTHON" -m pip install -qq --no-deps --target root/opt/compose podman-compose==1.0.6
     touch root.done

@@ -35,31 +35,29 @@ make_root() {
     rm -rf "$1/debs"
 }
 
+# add_python ROOT: copies the Python of $PYTHON to /usr/local, without its packages. Sets `version`.
+add_python() {
+    read -r prefix version < <("${PYTHON:?}" -c 'import sys; print(sys.base_prefix, "%d.%d" % sys.version_info[:2])')
+    tar -C "$prefix" -c --exclude=site-packages --exclude=__pycache__ --exclude=test --exclude='*.a' \
+        "bin/python$version" include lib | tar -C "$1/usr/local" -x
+    chroot "$1" ldconfig
+}
+
 # No image registry is assumed: this stands in for the Containerfile's base image, so that the file builds unchanged.
 if [ ! -e py.done ]; then
     packages=(libssl3 libsqlite3-0 libffi8 libreadline8 libbz2-1.0 zlib1g libexpat1 ca-certificates netbase)
-    download debs-py "${packages[@]}" gcc libc6-dev openssh-client
-    read -r prefix version < <("${PYTHON:?}" -c 'import sys; print(sys.base_prefix, "%d.%d" % sys.version_info[:2])')
-    if [ "$prefix" = /usr ]; then
-        download debs-py python3-pip python3-dev
-        make_root py debs-py "${packages[@]}" python3-pip python3-dev
-        rm -f py/usr/lib/python3*/EXTERNALLY-MANAGED
-        ln -s /usr/bin/python3 py/usr/local/bin/python
-    else
-        make_root py debs-py "${packages[@]}"
-        tar -C "$prefix" -c --exclude=site-packages --exclude=__pycache__ --exclude=test --exclude='*.a' \
-            "bin/python$version" include lib | tar -C py/usr/local -x
-        ln -sf "python$version" py/usr/local/bin/python3
-        ln -sf "python$version" py/usr/local/bin/python
-        chroot py ldconfig
-        chroot py env -i PATH=/usr/local/bin:/usr/bin python3 -B -m ensurepip --default-pip >/dev/null
-        find py/usr/local -name __pycache__ -prune -exec rm -rf {} + # the official image has none either
-    fi
+    download debs-py "${packages[@]}" gcc g++ libc6-dev openssh-client
+    make_root py debs-py "${packages[@]}"
+    add_python py
+    ln -sf "python$version" py/usr/local/bin/python3
+    ln -sf "python$version" py/usr/local/bin/python
+    chroot py env -i PATH=/usr/local/bin:/usr/bin python3 -B -m ensurepip --default-pip >/dev/null
+    find py/usr/local -name __pycache__ -prune -exec rm -rf {} + # the official image has none either
     touch py.done
 fi
 
 requirements=$("$PYTHON" "${PROJECT:?}/tools/requirements.py" build runtime ops regex search hnsw phonetic)
 if [ "$requirements" != "$(cat wheelhouse.done 2>/dev/null)" ]; then
-    "$PYTHON" -m pip download -qq -d wheelhouse -r <(echo "$requirements")
+    "$PYTHON" -m pip download -qq -d wheelhouse -r <(echo "$requirements") wheel cython # these build `phonetic`
     echo "$requirements" >wheelhouse.done
 fi

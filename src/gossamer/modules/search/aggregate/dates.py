@@ -48,7 +48,7 @@ class Moment:
         self.weekday = (days + 4) % 7
         self.hour = seconds // 3600 % 24
 
-    def thursday(self) -> "Moment":
+    def thursday(self) -> Moment:
         """The Thursday of the same ISO week, which decides the week's number and year."""
         return Moment(self.seconds + (4 - (self.weekday or 7)) * DAY)
 

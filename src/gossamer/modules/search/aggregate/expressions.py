@@ -78,7 +78,7 @@ def _chain(first: Node, rest: list[tuple[bytes, Node]], scope: Scope, rows: Rows
     for sign, operand in rest:
         operator: Operator | None = OPERATORS.get(sign)
         if operator:
-            values = list(map(operator, values, operand(scope, rows)))
+            values = list(map(operator, values, operand(scope, rows), strict=True))
             continue
         short_circuit = sign == b"||"
         open_at = [at for at, value in enumerate(values) if bool(value) is not short_circuit]
@@ -99,7 +99,7 @@ def _call(name: bytes, operands: list[Node], scope: Scope, rows: Rows) -> list[V
                 )
             scope.budget.spend(sum(map(len, column)) // 256)
     values = []
-    for value in map(function.run, *columns):
+    for value in map(function.run, *columns, strict=True):
         if type(value) is not float:
             scope.budget.spend(weight(value))
         values.append(value)

@@ -32,7 +32,7 @@ def _arithmetic(function: Callable[[float, float], float]) -> Operator:
             left, right = to_number(left), to_number(right)
         try:
             return function(left, right)
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             return math.nan
 
     return calculate

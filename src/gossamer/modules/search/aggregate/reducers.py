@@ -34,7 +34,7 @@ def _numbers(values: list[Value]) -> list[float]:
 
 
 def _total(numbers: Iterable[float]) -> float:
-    """Adds in order. From Python 3.12 on, sum() compensates for rounding, so its result depends on the version."""
+    """Adds in order. sum() compensates for rounding, and so gives other results than Redis."""
     return reduce(operator.add, numbers, 0.0)
 
 

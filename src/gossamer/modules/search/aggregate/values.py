@@ -1,13 +1,13 @@
 """The values of expressions and rows: float, bytes, a tuple of values, None (NULL), or MISSING (no such field)."""
 
 import math
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import NotANumber, parse_double
 from gossamer.modules.shards import encoding
 
-Value: TypeAlias = Any
+type Value = Any
 
 MISSING: Final = encoding.MISSING
 WORK_LIMIT: Final = 4_000_000

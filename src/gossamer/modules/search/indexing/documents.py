@@ -55,7 +55,7 @@ class Hits:
         self.scores[at] = score
         self.count = at + 1
 
-    def without_scores(self) -> "Hits":
+    def without_scores(self) -> Hits:
         other = Hits(0)
         other.docs = self.docs
         other.scores = vec[float]([0.0] * self.count)

@@ -60,7 +60,7 @@ class _Chunk:
             docs[at] = docs[at + 1]
         self.count -= 1
 
-    def move_tail(self, start: i64, target: "_Chunk") -> None:
+    def move_tail(self, start: i64, target: _Chunk) -> None:
         for at in range(start, self.count):
             target.values[target.count] = self.values[at]
             target.docs[target.count] = self.docs[at]

@@ -5,7 +5,7 @@ a time.
 """
 
 from sys import getsizeof
-from typing import Final, Generic, TypeVar, final
+from typing import Final, final
 
 from mypy_extensions import i64
 
@@ -14,11 +14,9 @@ from gossamer.base.intrinsics import hash_of
 SPLIT_AT: Final = 20_000
 PARTS: Final = 512
 
-Item = TypeVar("Item")
-
 
 @final
-class SplitDict(Generic[Item]):
+class SplitDict[Item]:
     """Maps bytes to items, in no particular order."""
 
     def __init__(self) -> None:

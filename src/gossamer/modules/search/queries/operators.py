@@ -85,7 +85,7 @@ class Operator:
         """Whether one document matches. If so, append the positions of its terms, in all fields unless `scoped`."""
         return False
 
-    def children_for(self, doc: i64) -> list["Operator"]:
+    def children_for(self, doc: i64) -> list[Operator]:
         """The children that may match a document."""
         self.budget.spend(_SEEK_STEPS * len(self.children))
         return self.children

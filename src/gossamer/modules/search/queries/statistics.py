@@ -1,11 +1,11 @@
 """The numbers that scores depend on, summed over the shards of a cluster."""
 
-from typing import Any, TypeAlias, final
+from typing import Any, final
 
 from mypy_extensions import i64
 
 # Statistics as they travel between shards: see Statistics.totals().
-Totals: TypeAlias = dict[str, Any]
+type Totals = dict[str, Any]
 
 
 @final

@@ -11,7 +11,7 @@ of "spare" ones around them. The spare ones multiply in each round, so no rate o
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from zlib import crc32
 
 from gossamer.base.errors import CommandError
@@ -25,7 +25,6 @@ from gossamer.modules.shards.query import Query
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import Steps
 
-T = TypeVar("T")
 Details = dict[str, dict[bytes, bytes]]  # by kind and key
 
 # In the first round, these save a small page the second one.
@@ -142,7 +141,7 @@ class Candidates:
                 ask.lacking[part.version] = lacking
 
 
-def choose(query: Query, operation: bytes, ask: Ask, result_of: Callable[[Candidates], T]) -> Steps[T]:
+def choose[T](query: Query, operation: bytes, ask: Ask, result_of: Callable[[Candidates], T]) -> Steps[T]:
     """Ask the shards until `result_of` has all the details that it needs. It must have no side effect."""
     known: dict[bytes, Part] = {}
     has_changed = False

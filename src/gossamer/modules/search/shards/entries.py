@@ -5,7 +5,7 @@ keeps its version when it gains fields or synonyms, so that such copies are join
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from gossamer.modules.api import Session, module_state
 from gossamer.modules.search.catalog import catalog_of
@@ -15,9 +15,9 @@ from gossamer.modules.search.schema import Schema
 from gossamer.modules.shards.definitions import Definitions, Entries
 from gossamer.modules.shards.encoding import decode, encode
 
-Contents: TypeAlias = dict[bytes, bytes]  # by the name of the entry
+type Contents = dict[bytes, bytes]  # by the name of the entry
 # The start of FT.CREATE, the arguments of each field, and each synonym with its group.
-Definition: TypeAlias = tuple[list[bytes], list[list[bytes]], list[tuple[bytes, bytes]]]
+type Definition = tuple[list[bytes], list[list[bytes]], list[tuple[bytes, bytes]]]
 
 INDEX: Final = b"index "
 ALIAS: Final = b"alias "

@@ -5,20 +5,17 @@ define dataclasses; the others stand beside their operations.
 """
 
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from gossamer.base.errors import CommandError
 from gossamer.modules.search.queries.statistics import Totals
 from gossamer.modules.shards.messages import Message
-
-T = TypeVar("T")
 
 
 def packed(message: object) -> Message:
     return vars(message)
 
 
-def unpacked(kind: type[T], message: Message) -> T:
+def unpacked[T](kind: type[T], message: Message) -> T:
     """Ignores unknown fields. Raises CommandError if one without a default is missing."""
     known = kind.__annotations__
     if not message.keys() <= known.keys():

@@ -5,7 +5,7 @@ The coordinator is the node that the client has asked. It checks the client's ri
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Handler
@@ -24,11 +24,10 @@ from gossamer.modules.shards.query import Query, retried
 from gossamer.modules.shards.service import Shards
 from gossamer.modules.shards.tasks import NO_LIMIT, Steps
 
-T = TypeVar("T")
 # An Opening (messages.py), encoded so that a shard recognizes it.
-Context: TypeAlias = bytes
-Writer: TypeAlias = Callable[[], None]  # writes a complete reply
-Coordinator: TypeAlias = Callable[[Query, Caller, list[bytes]], Steps[Writer]]
+type Context = bytes
+type Writer = Callable[[], None]  # writes a complete reply
+type Coordinator = Callable[[Query, Caller, list[bytes]], Steps[Writer]]
 
 CONTEXTS_MAX: Final = 1000
 OTHER_DEFINITION: Final = b"TRYAGAIN The definition of the index has not reached every node yet"
@@ -139,7 +138,7 @@ def require_built(shards: Shards, index: Index, words: list[bytes] | None) -> No
         raise Retry(BUILDING, b"TRYAGAIN The index is still being built")
 
 
-def on_share(
+def on_share[T](
     function: Callable[..., T],
     shards: Shards,
     share: Share,

@@ -14,7 +14,7 @@ from gossamer.modules.search.queries.parser import MAX_QUERY_BYTES, MAX_TERMS
 from gossamer.modules.search.schema import Schema
 from gossamer.modules.search.text.tokenizer import unescape
 
-# No repetition backtracks, so that matching needs linear time. Possessive groups are faulty before Python 3.11.5.
+# No repetition backtracks, so that matching needs linear time.
 _PARTS: Final = {
     b"word": rb"(?>(?:[\w\x80-\xff]+|\\[^\w\x80-\xff])+)",
     b"double": rb'"(?>(?:[^"\\]+|\\.)*)"',

@@ -5,14 +5,14 @@ would spread a matrix product over threads, and its thread count belongs to the 
 """
 
 import math
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import numpy as np
 
 from gossamer.base.errors import CommandError
 from gossamer.modules.search.vectors.options import VectorOptions
 
-Array: TypeAlias = Any  # numpy is an extra, and the build checks types without it
+type Array = Any  # numpy is an extra, and the build checks types without it
 
 WIRE_TYPES: Final = {
     b"FLOAT32": "<f4",

@@ -4,7 +4,7 @@ Arrays are resized in place, which remaps large ones instead of copying them. So
 """
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 
@@ -12,7 +12,7 @@ from gossamer.modules.matrices import SPARE_MAX_BYTES, resize_rows
 from gossamer.modules.search.vectors.options import SearchWidth
 from gossamer.modules.search.vectors.space import Array, Space
 
-Hits: TypeAlias = tuple[list[int], list[float]]  # documents and their distances, nearest first
+type Hits = tuple[list[int], list[float]]  # documents and their distances, nearest first
 
 SPARE_DOCUMENTS: Final = 1 << 16
 BLOCK_BYTES: Final = 192 << 10  # gathered rows stay in the CPU's cache until they are used

@@ -63,7 +63,7 @@ def are_roles_unchanged(
             if before.is_linked and status.replication_id != before.replication_id:
                 return False
         after = status_of(successor, "replication")
-    except (Unreachable, Refused):
+    except Unreachable, Refused:
         return False
     return after.is_replica and (after.primary, after.replication_id) == (
         before.primary,
@@ -89,7 +89,7 @@ class FailoverJournal:
             return Attempt(
                 str(content["history"]), primary, successor, followers, priorities, run_ids, promotion
             )
-        except (KeyError, TypeError, ValueError, AttributeError, TargetError):
+        except KeyError, TypeError, ValueError, AttributeError, TargetError:
             return None
 
     def begin(
@@ -125,7 +125,7 @@ class FailoverJournal:
         before = self.begin(old, new, followers, absent)
         try:
             yield
-        except (Stop, Refused):
+        except Stop, Refused:
             if not are_roles_unchanged(new, before, [each for each in followers if each.is_primary]):
                 if self.read():
                     self.session.print_line(

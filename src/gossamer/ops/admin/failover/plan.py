@@ -89,7 +89,7 @@ class NothingToDo:
     message: str = ""
 
 
-Plans = Generator[Plan | NothingToDo, None, None]
+Plans = Generator[Plan | NothingToDo]
 
 
 def already_primary(primary: Address) -> NothingToDo:

@@ -175,7 +175,7 @@ def parse_msgpack(data: bytes, notes: list[str]) -> tuple[str, object] | None:
             ext_hook=lambda code, content: Symbol(f"extension {code}: {escape(content)}"),
             unicode_errors="surrogateescape",  # before 2013, the format had one type for text and bytes
         )
-    except (ValueError, TypeError, msgpack.UnpackException):
+    except ValueError, TypeError, msgpack.UnpackException:
         return None
     return "MessagePack", value
 

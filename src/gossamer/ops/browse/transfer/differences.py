@@ -53,7 +53,7 @@ def differences(backup: Key, live: Key, kind: str, at_ms: int = 0) -> Iterator[D
             yield from json_differences("$", json_tree(backup), json_tree(live))
         else:
             raise NotComparable("Values of this type cannot be compared element by element.")
-    except (NeedsConfirmation, TooLarge):
+    except NeedsConfirmation, TooLarge:
         raise NotComparable("Reading this value would block the server.") from None
 
 
