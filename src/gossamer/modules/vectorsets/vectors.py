@@ -97,7 +97,8 @@ class Vectors:
 
     def _signs(self, codes: Array) -> Array:
         bits = np.unpackbits(codes.view(np.uint8), axis=-1, count=self.dimensions, bitorder="little")
-        return bits.astype(np.float32) * 2 - 1
+        signs: Array = bits.astype(np.float32) * 2 - 1
+        return signs
 
     def put(self, row: int, encoded: Encoded) -> None:
         self.codes[row], self.norms[row], self.peaks[row] = encoded

@@ -263,7 +263,8 @@ class ObjectReader:
                 raise refusal from None
             raise
         self.meta = self.meta if self.received else result.meta
-        return iter(result.stream(min_chunk_size=CHUNK_BYTES))
+        chunks: Iterator[Any] = iter(result.stream(min_chunk_size=CHUNK_BYTES))
+        return chunks
 
     def next_chunk(self) -> Any:
         chunks = self.chunks or self.download()

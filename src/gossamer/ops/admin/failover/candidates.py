@@ -9,7 +9,6 @@ from gossamer.ops.admin.failover.logins import lacks_password
 from gossamer.ops.admin.failover.plan import FailoverRun
 from gossamer.ops.cluster.quorum_checks import quorum_of, refuse_non_member
 from gossamer.ops.cluster.takeover import (
-    Replica,
     accept_choice,
     read_candidate,
     refuse_diverged,
@@ -57,7 +56,7 @@ def choose_replica(run: FailoverRun, opened: OpenSystem) -> InspectedServer:
     return successor
 
 
-def best_replica(
+def best_replica[Replica: (InspectedServer, Member)](
     session: Session, primary: Replica, replicas: Sequence[Replica], is_final: bool = True
 ) -> Replica:
     """The replica to which a running primary hands over. The choice is not final if Sentinels make their own."""
@@ -83,7 +82,9 @@ def check_rejections(run: FailoverRun, successor: InspectedServer | Member) -> N
         run.session.print_error(f"warning: {reason}")
 
 
-def refuse_guarded(session: Session, primary: Replica, successor: Replica) -> None:
+def refuse_guarded[Replica: (InspectedServer, Member)](
+    session: Session, primary: Replica, successor: Replica
+) -> None:
     """Raise Stop if `safe-start-guard` keeps the successor from catching up."""
     successor_status, primary_status = status_of(successor), status_of(primary)
     if isinstance(successor, Member):
@@ -113,7 +114,9 @@ def require_stopped(run: FailoverRun, absent: Sequence[Address], access: Access)
             )
 
 
-def warn_of_discarded_writes(session: Session, successor: Replica, replicas: Sequence[Replica]) -> None:
+def warn_of_discarded_writes[Replica: (InspectedServer, Member)](
+    session: Session, successor: Replica, replicas: Sequence[Replica]
+) -> None:
     for other in replicas:
         if other is not successor and lacks_writes(read_candidate(successor), read_candidate(other)):
             session.print_line(f"*** {other} has writes that {successor} lacks, and will lose them.")

@@ -199,7 +199,7 @@ class Comparison(Job):
 
     def listing(self, verdicts: Sequence[str], start: tuple[bytes, int]) -> Document:
         shown = [verdict for verdict in verdicts if verdict != DENIED]
-        rows = sorted(
+        rows: list[Any] = sorted(
             (*row, verdict) for verdict in shown for row in self.rows(verdict, start, PAGE_ROWS + 1)
         )
         return {

@@ -15,7 +15,7 @@ function layout(items, width, height) {
   let x = 0,
     y = 0,
     total = items.reduce((sum, item) => sum + item.memory_bytes, 0);
-  for (let start = 0; start < items.length; ) {
+  for (let start = 0; start < items.length;) {
     const side = Math.min(width, height),
       scale = (width * height) / total;
     let end = start,
