@@ -45,6 +45,7 @@ LAYERS = {
     "__main__": 11,
 }
 HIGHEST_LAYER_WITHOUT_IO = 7
+ONLY_FOR_MEMORY = ("gossamer.modules.matrices", "mmap")  # it maps no file
 
 # The packages of ops/, as in docs/design/toolbox.md.
 OPS_LAYERS = {
@@ -183,7 +184,7 @@ def io_below_the_server(uses: list[Use]) -> list[str]:
             continue
         top = use.target.partition(".")[0]
         does_io = top in IO_MODULES or use.target.removesuffix("()") in IO_BUILTINS
-        if does_io:
+        if does_io and (use.module, top) != ONLY_FOR_MEMORY:
             found.append(str(use))
     return found
 

@@ -67,9 +67,23 @@ def matrix(size: int) -> object:
     return pytest.importorskip("numpy").ones((size // 32, 8), "f4")
 
 
+def grown_matrix(size: int) -> object:
+    small = matrix(32)
+    from gossamer.modules.matrices import resized
+
+    return resized(small, size // 32)
+
+
 @pytest.mark.parametrize(
     "make",
-    [bytes, bytearray, lambda size: array("b", bytes(size)), lambda size: StringBuffer(bytes(size)), matrix],
+    [
+        bytes,
+        bytearray,
+        lambda size: array("b", bytes(size)),
+        lambda size: StringBuffer(bytes(size)),
+        matrix,
+        grown_matrix,
+    ],
 )
 def test_the_pages_of_a_huge_buffer_are_discarded_in_steps(make) -> None:
     ranges = []
@@ -82,8 +96,9 @@ def test_the_pages_of_a_huge_buffer_are_discarded_in_steps(make) -> None:
     assert sorted(ranges) == [(start, start + DISCARDED_PER_STEP) for start in starts]
 
 
-def test_a_view_does_not_discard_the_matrix_that_it_shows() -> None:
-    whole = matrix(2 * HUGE_BYTES)
+@pytest.mark.parametrize("make", [matrix, grown_matrix])
+def test_a_view_does_not_discard_the_matrix_that_it_shows(make) -> None:
+    whole = make(2 * HUGE_BYTES)
     lazyfree = LazyFree()
     lazyfree.garbage.discard = lambda *_: pytest.fail("the matrix is in use")
     lazyfree.free_later(whole[1:])

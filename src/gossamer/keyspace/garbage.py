@@ -149,8 +149,16 @@ class Garbage:
         if kind is tuple:
             for item in whole:
                 self.add(item)
-        elif kind is bytes or kind is bytearray or kind is array or is_plain_matrix(whole):
+        elif (
+            kind is bytes
+            or kind is bytearray
+            or kind is array
+            or kind.__name__ == "mmap"
+            or is_plain_matrix(whole)
+        ):
             self.objects.append(Pages(whole, memoryview(whole).nbytes, None))
+        elif kind.__name__ == "ndarray":
+            self.add(whole.base)
         elif kind.__module__.startswith("gossamer."):
             names: Any = getattr(kind, "__mypyc_attrs__", None) or getattr(whole, "__dict__", ())
             for name in names:

@@ -1,33 +1,44 @@
 """Resizes the numpy arrays of vector fields and vector sets in a time that does not grow with their size.
 
-`realloc` remaps a block that has a memory mapping of its own, but may copy one that lies in the heap.
+numpy's own `resize` may copy the old rows, and fills the new ones, which touches all their pages. So on Linux, a large
+array gets an anonymous memory mapping, which the kernel resizes without either.
 """
 
+import mmap
+import sys
 from contextlib import suppress
+from math import prod
 from typing import Any, Final
 
-from gossamer.base.growth import COPIED_MAX_BYTES, MAPPED_BYTES
+import numpy as np
+
+from gossamer.base.growth import COPIED_MAX_BYTES
 
 SPARE_MAX_BYTES: Final = 4 << 20  # limits the pages that shrinking returns at once
 
 
-def resize_rows(array: Any, rows: int) -> None:
-    """Resize an array in place. New rows have undefined content, and no view of the array may exist."""
-    try:
-        resize_without_filling(array, rows)
-    except ValueError:  # numpy 2.6 resizes only writable arrays, and fills their new rows
-        array.resize((rows, *array.shape[1:]), refcheck=False)
+def resized(array: Any, rows: int) -> Any:
+    """The array with this many rows. New rows have undefined content. `array` and its views must not be used again."""
+    shape = (rows, *array.shape[1:])
+    size = prod(shape) * array.itemsize
+    if sys.platform == "linux" and (size >= COPIED_MAX_BYTES or not array.flags.owndata):
+        try:
+            return _in_mapping(array, shape, max(size, 1))
+        except OSError as error:
+            raise MemoryError(f"cannot map {size} bytes: {error.strerror}") from error
+    array.resize(shape, refcheck=False)
+    return array
 
 
-def resize_without_filling(array: Any, rows: int) -> None:
-    old_bytes, old_rows, row_shape = array.nbytes, len(array), array.shape[1:]
-    array.flags.writeable = (
-        False  # or numpy would fill the new rows with zeros, which touches all their pages
-    )
-    try:
-        if rows > old_rows and COPIED_MAX_BYTES <= old_bytes < MAPPED_BYTES:
-            with suppress(MemoryError):
-                array.resize((MAPPED_BYTES * old_rows // old_bytes + 1, *row_shape), refcheck=False)
-        array.resize((rows, *row_shape), refcheck=False)
-    finally:
-        array.flags.writeable = True
+if sys.platform == "linux":
+
+    def _in_mapping(array: Any, shape: tuple[int, ...], size: int) -> Any:
+        if isinstance(array.base, mmap.mmap):
+            with suppress(BufferError):  # a memoryview holds the mapping
+                array.base.resize(size)
+                return np.ndarray(shape, array.dtype, array.base)
+        # Private, so that a forked child saves the rows as they were.
+        moved: Any = np.ndarray(shape, array.dtype, mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE))
+        kept = min(len(array), len(moved))
+        moved[:kept] = array[:kept]
+        return moved

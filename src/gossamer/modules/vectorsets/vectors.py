@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from gossamer.modules.matrices import SPARE_MAX_BYTES, resize_rows
+from gossamer.modules.matrices import SPARE_MAX_BYTES, resized
 
 type Array = np.ndarray[Any, Any]
 
@@ -107,8 +107,9 @@ class Vectors:
         self.count = count
         spare = min(count // 16, SPARE_MAX_BYTES // (self.codes.shape[1] * self.codes.itemsize))
         if not count <= len(self.norms) <= count + min(count // 4, 4 * spare + 3) + 2:
-            for array in (self.codes, self.norms, self.peaks):
-                resize_rows(array, count + spare)
+            self.codes = resized(self.codes, count + spare)
+            self.norms = resized(self.norms, count + spare)
+            self.peaks = resized(self.peaks, count + spare)
 
     def probe(self, encoded: Encoded) -> Encoded:
         """The form in which distances() takes a vector."""

@@ -8,7 +8,7 @@ from typing import Final
 
 import numpy as np
 
-from gossamer.modules.matrices import SPARE_MAX_BYTES, resize_rows
+from gossamer.modules.matrices import SPARE_MAX_BYTES, resized
 from gossamer.modules.search.vectors.options import SearchWidth
 from gossamer.modules.search.vectors.space import Array, Space
 
@@ -37,6 +37,7 @@ class Table:
         self.space = space
         self.used = 0
         self.live = 0
+        self.shared = False  # whether `matrix` is a view of a graph's memory
         self.matrix: Array = np.empty((0, space.dimensions), space.dtype)
         self.squares: Array = np.empty(0, space.dtype)  # by row, for L2
         self.owners: Array = np.empty(0, np.int32)  # by row: its document, or -1
@@ -63,10 +64,10 @@ class Table:
         return min(self.used // 8, SPARE_MAX_BYTES // self.space.row_bytes) + 1
 
     def resize(self, capacity: int) -> None:
-        if self.matrix.flags.owndata:
-            resize_rows(self.matrix, capacity)
-        resize_rows(self.squares, capacity)
-        resize_rows(self.owners, capacity)
+        if not self.shared:
+            self.matrix = resized(self.matrix, capacity)
+        self.squares = resized(self.squares, capacity)
+        self.owners = resized(self.owners, capacity)
 
     def store(self, vectors: Array) -> None:
         self.matrix[self.used : self.used + len(vectors)] = vectors
@@ -74,7 +75,7 @@ class Table:
     def assign(self, row: int, doc: int) -> None:
         known = len(self.row_of)
         if doc >= known - 1:
-            resize_rows(self.row_of, doc + min(doc // 8, SPARE_DOCUMENTS) + 16)
+            self.row_of = resized(self.row_of, doc + min(doc // 8, SPARE_DOCUMENTS) + 16)
             self.row_of[known:] = -1
         self.owners[row] = doc
         self.live += 1
