@@ -10,6 +10,7 @@ import subprocess
 import sys
 import threading
 import types
+import warnings
 
 import pytest
 import redis
@@ -19,10 +20,22 @@ from gossamer.system import programs, resources
 from gossamer.system.events import InterruptibleEvent
 from gossamer.system.fatal_signals import signal_stack
 from gossamer.system.kind import IS_WINDOWS
-from gossamer.system.processes import is_running, python_launch
+from gossamer.system.processes import fork, is_running, python_launch
 from support.servers import ServerProcess, server_environment, wait_until
 
 on_windows = pytest.mark.skipif(not IS_WINDOWS, reason="a limit of Windows")
+
+
+@pytest.mark.processes
+@pytest.mark.skipif(IS_WINDOWS, reason="Windows cannot fork")
+def test_a_fork_beside_a_thread_gives_no_warning():
+    done = threading.Event()
+    threading.Thread(target=done.wait, daemon=True).start()
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        if (child := fork()) == 0:
+            os._exit(0)
+    done.set()
+    assert os.waitpid(child, 0) == (child, 0) and caught == []
 
 
 @pytest.mark.processes

@@ -54,7 +54,7 @@ class FatalSignals:
             library.signal(int(number), self.handler if enabled else None)
         if enabled:
             if descriptor >= 0:
-                faulthandler.enable(descriptor)
+                faulthandler.enable(descriptor, c_stack=False)  # our handler writes that stack
             stack = signal_stack(sys.platform, ctypes.addressof(self.stack), STACK_BYTES)
             library.sigaltstack(ctypes.byref(stack), None)
 

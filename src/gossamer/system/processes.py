@@ -4,6 +4,7 @@ import errno
 import os
 import signal
 import sys
+import warnings
 from contextlib import suppress
 from typing import Final, NoReturn
 
@@ -28,7 +29,9 @@ def fork() -> int:
     if sys.platform == "win32":
         no_fork()
     else:
-        return os.fork()
+        # Python warns if there are other threads. With `-W error`, 3.15 would raise although the child is running.
+        with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+            return os.fork()
 
 
 def exit_code(child_id: int) -> int | None:
@@ -105,7 +108,7 @@ def detach(descriptor: int, mark: bytes, complaint: bytes = b"") -> None:
         )
     else:
         reading, writing = os.pipe()
-        if os.fork() == 0:
+        if fork() == 0:
             os.setsid()
             os.close(reading)
             os.dup2(writing, descriptor)

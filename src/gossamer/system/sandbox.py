@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Final
 
 from gossamer.base.restrictions import RESTRICTIONS
+from gossamer.system.processes import fork
 from gossamer.system.resources import c_library
 
 PR_SET_DUMPABLE: Final = 4
@@ -56,7 +57,7 @@ def is_mbind_fatal() -> bool:
         number = MBIND_NUMBERS.get(os.uname().machine)
         if number is not None and library.prctl(PR_GET_SECCOMP, *[zero] * 4) > 0:
             with suppress(OSError):
-                child = os.fork()
+                child = fork()
                 if child == 0:
                     library.prctl(PR_SET_DUMPABLE, *[zero] * 4)  # SIGSYS would write a core file
                     library.syscall(ctypes.c_long(number), *[zero] * 6)
