@@ -28,6 +28,7 @@ from campaigns.not_run import leave_out
 from gossamer import __version__
 from gossamer.base.build import mode
 from gossamer.base.crc16 import key_slot
+from support.forked_python import pidfd_open
 from support.servers import ServerProcess
 from support.systems.clusters import SLOTS, ClusterOfProcesses
 from support.wire import encode
@@ -122,7 +123,7 @@ class Job:
             self.process = subprocess.Popen(
                 self.words, stdin=stdin, stdout=stdout, stderr=self.log, env=environment
             )
-        self.exit = os.pidfd_open(self.process.pid)
+        self.exit = pidfd_open(self.process.pid)
 
     def text(self) -> str:
         return os.pread(self.log.fileno(), 1 << 24, 0).decode(errors="replace")

@@ -27,6 +27,7 @@ from pathlib import Path
 
 CLIENT = Path(__file__).with_name("forked_python_client.py")
 NAMESPACES = ("user", "net", "pid", "mnt")  # the first gives the right to enter the others
+SYS_PIDFD_OPEN = 434
 READ_AT_START = ("PYTHON", "LD_", "MALLOC_", "LANG", "LC_", "TZ")  # by the interpreter or the C library
 
 # What to preload.
@@ -45,10 +46,19 @@ for name in _pytest.config.default_plugins:
 """
 
 
+def pidfd_open(pid):
+    """conda-forge's Python is built for older kernels, and lacks os.pidfd_open."""
+    if (descriptor := ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)) < 0:
+        raise OSError(ctypes.get_errno(), f"cannot watch process {pid}")
+    return descriptor
+
+
 def can_fork():
+    if sys.platform != "linux":
+        return False
     try:
-        os.close(os.pidfd_open(os.getpid()))
-    except AttributeError, OSError:
+        os.close(pidfd_open(os.getpid()))
+    except OSError:
         return False
     return True
 
@@ -107,7 +117,7 @@ def enter_namespaces(descriptors):
 
 def supervise(pid, connection):
     """Deliver the client's signals to the program, and report its status. It is killed if the client is."""
-    ended = os.pidfd_open(pid)
+    ended = pidfd_open(pid)
     with suppress(ConnectionError):
         while ended not in select.select([ended, connection], [], [])[0] and (number := connection.recv(1)):
             os.kill(pid, number[0])

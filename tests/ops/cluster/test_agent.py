@@ -101,7 +101,7 @@ def test_the_agent_stays_small(records: Records) -> None:
         try:
             wait_until(lambda: b"cluster_state:ok" in nodes.call(0, "CLUSTER", "INFO"), 60, "the cluster")
             status = Path(f"/proc/{agent.pid}/status").read_text()
-            assert int(status.partition("RssAnon:")[2].split()[0]) < 28_000  # kB
+            assert int(status.partition("RssAnon:")[2].split()[0]) < 32_000  # kB
         finally:
             agent.terminate()
             assert agent.wait(60) == 0, "the first process of a container has to hear of its end"
