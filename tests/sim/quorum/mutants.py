@@ -255,6 +255,10 @@ QUORUM_MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
         "a_founder_misses_the_first_entry",
         edit(founding, "propose", "accepted = voter.proposal", "accepted = None"),
     ),
+    "R13 a full sync drops the proposal": (
+        "a_founder_gets_a_full_sync_before_the_first_entry",
+        edit(Quorum, "load", "membership is None and self.vote.log_term == 0", "False"),
+    ),
     "R13 proposes on old reports": (
         "a_founder_has_left_an_old_report",
         edit(founding, "find_group", " if each.term == node.vote.term]", "]"),

@@ -422,6 +422,18 @@ def a_founder_misses_the_first_entry(s: Scenario) -> None:
     s.write(c)
 
 
+def a_founder_gets_a_full_sync_before_the_first_entry(s: Scenario) -> None:
+    """The group serves without it. Then it loads the snapshot of a primary that has no group."""
+    a, b, c, d, e = start_founding(s, 5, 3)
+    s.when("elected", a, lambda: s.separate(a, b))
+    s.wait(ELECTION_MS)
+    s.write(a)
+    s.backlog_entries = -1
+    d.start()
+    s.promote(d, c, e)
+    s.write(d)
+
+
 def a_founder_misses_the_proposal(s: Scenario) -> None:
     a, b, c, d, e = start_founding(s, 5, 3)
     s.when("proposed", a, lambda: s.separate(a, b))
@@ -532,6 +544,7 @@ SCENARIOS: Final = {
         the_operator_removes_a_member_that_is_needed,
         the_primary_changes_during_the_founding,
         a_founder_misses_the_first_entry,
+        a_founder_gets_a_full_sync_before_the_first_entry,
         a_founder_misses_the_proposal,
         a_founder_has_left_an_old_report,
         three_of_seven_founders_miss_the_proposal,

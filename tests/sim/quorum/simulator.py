@@ -402,7 +402,7 @@ class Process(QuorumBackend):
             self.simulator.counts["full syncs that failed half way"] += 1
             self.is_loading = False
             self.log = self.node.stored_log
-            self.machine.apply(self.log.membership)
+            self.machine.load(self.log.membership)
             self.start_rewrite()
 
     def on_closed(self, connection: Connection, _: None) -> None:
@@ -511,7 +511,7 @@ class Process(QuorumBackend):
         if link is self.link:
             self.is_loading = self.has_diverged = False
             self.log = snapshot
-            self.machine.apply(snapshot.membership)
+            self.machine.load(snapshot.membership)
             self.start_rewrite()
             self.on_stream(link, self.arrived)
 

@@ -172,6 +172,26 @@ def a_full_sync_fails_half_way(s: Scenario) -> None:
         s.history.violations.append("lost log: the member has an empty data set")
 
 
+def a_founder_loads_a_snapshot_without_a_group(s: Scenario) -> None:
+    """It has missed the first entry, so only its proposal can tell a later founder of the group."""
+    a, b, c = s.members
+    s.when("elected", a, lambda: s.separate(a, b))
+    for node in s.members:
+        node.primary = None if node is a else a
+        node.start()
+    s.wait(ELECTION_MS)
+    s.written(a)
+    machine = server(c).machine
+    vote = machine.vote
+    s.other.start()
+    s.other.call("SET", "key", "value")
+    c.follow(s.other)
+    s.wait(2000)
+    assert server(c).engine.keyspace.size() == 1 and vote.proposal is not None
+    if machine.vote.member_id != vote.member_id or machine.vote.proposal is None:
+        s.history.violations.append("forgotten proposal: a second group could be founded")
+
+
 def the_power_fails_after_a_full_sync(s: Scenario) -> None:
     """The snapshot is on the disk, and the AOF is still the old one."""
     a, b, _ = s.group({"repl-backlog-size": 1})
@@ -561,6 +581,7 @@ STACK_SCENARIOS: Final = {
         the_power_fails_while_starting,
         a_kill_precedes_a_power_failure,
         a_full_sync_fails_half_way,
+        a_founder_loads_a_snapshot_without_a_group,
         the_power_fails_after_a_full_sync,
         the_power_fails_while_an_empty_primary_fetches,
         a_source_loses_its_log_before_the_fork,

@@ -141,8 +141,18 @@ class Quorum(QuorumNode):
         self.durable = no_position()
         self.committed = 0
 
+    def load(self, membership: Membership | None) -> None:
+        """Continue from a snapshot or an AOF that has replaced the data set, and has this last membership entry."""
+        if membership is None and self.vote.log_term == 0:
+            # R13: this node has acknowledged nothing, so it keeps its ID and its proposal, whose group may exist.
+            self.membership = None
+            self.durable = no_position()
+            self.committed = 0
+        else:
+            self.apply(membership)
+
     def apply(self, membership: Membership | None) -> None:
-        """Apply a membership entry from the stream, or the last one in a snapshot that has replaced the data set."""
+        """Apply a membership entry; None ends the group."""
         if membership is None:
             self.forget_group()
             return

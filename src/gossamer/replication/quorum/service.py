@@ -396,7 +396,7 @@ class QuorumService(QuorumHooks):
         self.truncation.cut(text, self.on_reloaded)
 
     def on_reloaded(self) -> None:
-        self.machine.apply(self.resume_log(self.persistence.loaded_position))
+        self.machine.load(self.resume_log(self.persistence.loaded_position))
         if self.link.state == CONNECT:
             self.link.connect()
 
@@ -439,7 +439,7 @@ class QuorumService(QuorumHooks):
     def on_snapshot_loaded(self, fields: dict[bytes, bytes]) -> None:
         self.forget_loaded_log()
         if self.is_on():
-            self.machine.apply(self.membership_in(fields))
+            self.machine.load(self.membership_in(fields))
 
     def restore_data(self) -> bool:
         if self.machine.membership is None:
@@ -463,7 +463,7 @@ class QuorumService(QuorumHooks):
         self.repair.check_again()
         if self.persistence.reload_aof() is not None:
             raise LoadingFailed("FATAL: this quorum member cannot load its AOF again. Exiting.")
-        self.machine.apply(self.resume_log(self.persistence.loaded_position))
+        self.machine.load(self.resume_log(self.persistence.loaded_position))
 
     def awaits_repair(self) -> bool:
         return self.repair.reason != "" and not self.has_group() and self.engine.keyspace.size() == 0
