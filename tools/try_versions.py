@@ -34,8 +34,6 @@ SCRIPTS = [
     for path in ROOT.glob(f"tests/{pattern}")
 ]
 SCRIPTS += ["tests/engine/test_functions.py", "-p", "support.without_luajit"]
-PLUGIN = ["tests/testing/test_plugin.py", "-k", "empty_server or nothing_is_imported or a_failure"]
-PLUGIN += ["--noconftest", "-c", os.devnull, "--rootdir", "."]  # our own configuration needs pytest 7
 
 ENVIRONMENTS = {  # Python, packages, arguments of pytest
     "oldest": ("3.14", "redis==4.6.* pytest==7.* pytest-forked pytest-socket", KIT),
@@ -45,7 +43,6 @@ ENVIRONMENTS = {  # Python, packages, arguments of pytest
     "redis-6": ("3.14", "redis==6.* valkey==6.0.* pytest", CLIENTS),
     "redis-7": ("3.14", "redis==7.* pytest", CLIENTS),
     "fallback": ("3.14", "redis valkey hiredis pytest", ["tests/test_library_fallback.py"]),
-    "pytest-6": ("3.14", "redis pytest==6.2.5", PLUGIN),
 }
 
 
@@ -73,9 +70,8 @@ def find_python(version: str) -> str:
 def try_environment(name: str, base_python: str) -> bool:
     version, packages, arguments = ENVIRONMENTS[name]
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
-    needed += packages.split()
-    if "--noconftest" not in arguments:
-        needed, arguments = [*needed, "hypothesis"], [*arguments, "--size=full"]
+    needed += [*packages.split(), "hypothesis"]
+    arguments = [*arguments, "--size=full"]
     python = PLACE / name / "bin" / "python"
     began = time.monotonic()
     try:

@@ -465,8 +465,8 @@ DEPLOYMENT: Final = {
         "The test kit works with old and new releases of Python, redis-py, valkey-py and pytest",
         only("PYTHONPATH=tools:tests try_versions"),
         small=[],
-        full=["oldest newest", "lua-5.1 fallback pytest-6", "redis-5 redis-6 redis-7"],
-        size="eight environments",
+        full=["oldest newest", "lua-5.1 fallback", "redis-5 redis-6 redis-7"],
+        size="seven environments",
         minutes=6,
     ),
     "lower-bounds": Campaign(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from importlib.metadata import entry_points
 from pathlib import Path
 
 import pytest
@@ -253,6 +254,8 @@ def test_nothing_is_imported_before_a_fixture_is_used(project: pytest.Pytester) 
 
 @pytest.mark.processes
 def test_pytest_rewrites_the_projects_assertions_but_not_the_servers(project, monkeypatch):
+    if not entry_points(group="pytest11", name="gossamer"):
+        pytest.skip("pytest finds only an installed plugin")
     monkeypatch.setenv("PYTEST_ADDOPTS", "--assert=rewrite")
     monkeypatch.delenv(
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD"

@@ -40,7 +40,8 @@ add_python() {
     read -r prefix version < <("${PYTHON:?}" -c 'import sys; print(sys.base_prefix, "%d.%d" % sys.version_info[:2])')
     tar -C "$prefix" -c --exclude=site-packages --exclude=__pycache__ --exclude=test --exclude='*.a' \
         "bin/python$version" include lib | tar -C "$1/usr/local" -x
-    chroot "$1" ldconfig
+    # Only if needed, because a Python from conda-forge has libraries that would replace Debian's.
+    chroot "$1" "/usr/local/bin/python$version" -V || chroot "$1" ldconfig
 }
 
 # No image registry is assumed: this stands in for the Containerfile's base image, so that the file builds unchanged.
