@@ -2,7 +2,7 @@
 
 Owns the session's server, and its section in a failed test's report. This module imports only pytest, so runs
 without these fixtures are not slowed down. Every pytest run loads it wherever Gossamer is installed, so it uses
-nothing that pytest 6 lacks.
+nothing that pytest 7 lacks.
 
 Every fixture is a plain `def`, so that it works with pytest-asyncio, anyio and unittest. With pytest-xdist
 each worker is a process, and has its own server. At a server that `--gossamer-url` names, the workers take turns.
