@@ -35,6 +35,7 @@ def links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     record = tmp_path / "site-packages/gossamer-0.dist-info/RECORD"
     record.parent.mkdir(parents=True)
     record.write_text("gossamer/__init__.py,,\n../bin/gossamer,,\n")
+    record.with_name("METADATA").write_text("Name: gossamer\nVersion: 0\n")
     monkeypatch.syspath_prepend(record.parents[1])
     directory = tmp_path / "links"
     assert main(["link", "--legacy", str(directory)]) == main(["link", "--valkey", str(directory)]) == 0
