@@ -44,6 +44,8 @@ S3 = {
 def why_impossible() -> str:
     if sys.platform != "linux" or os.geteuid() != 0:
         return "it needs root on Linux"
+    if sys.base_prefix == "/usr":
+        return "it copies Python's whole prefix, so it needs a Python outside /usr, as from conda-forge"
     for program in (
         "micromamba",
         "apt-get",
