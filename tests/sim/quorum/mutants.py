@@ -403,6 +403,10 @@ QUORUM_MUTANTS: Final[dict[str, tuple[str, list[Patch]]]] = {
         "a_replacement_arrives_before_the_member_times_out",
         edit(member_changes, "next_to_join", "not may_be_restart(node, peer)", "True"),
     ),
+    "A leader adds itself before it has synced": (
+        "a_new_replica_leads_with_a_hung_disk",
+        edit(member_changes, "next_to_join", " and node.acknowledged() >= needed", ""),
+    ),
     "An unfinished write counts as damage": (
         "all_lose_power_and_have_holes",
         edit(LogCheck, "end_commands", "self.ends_with_holes()", "False"),

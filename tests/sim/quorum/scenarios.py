@@ -372,6 +372,19 @@ def a_replacement_arrives_before_the_member_times_out(s: Scenario) -> None:
     lose_disk_twice(s, True)
 
 
+def a_new_replica_leads_with_a_hung_disk(s: Scenario) -> None:
+    """As a fourth member it would be needed for every commit, and the other two could no longer serve."""
+    a, b, c, d = s.group(spares=1)
+    c.stop(False)
+    d.is_sync_stuck = True
+    d.start()
+    s.promote(d, a, b, wait_ms=2 * ELECTION_MS)
+    before = s.history.newest
+    s.write(d)
+    if s.history.newest == before:
+        s.history.violations.append("no service: two of three members work")
+
+
 def the_operator_removes_a_member_that_is_needed(s: Scenario) -> None:
     a, _, c, d, e = s.group(5)
     for node in (c, d, e):
@@ -541,6 +554,7 @@ SCENARIOS: Final = {
         a_new_replica_has_the_address_of_a_living_member,
         a_replacement_loses_its_disk_too,
         a_replacement_arrives_before_the_member_times_out,
+        a_new_replica_leads_with_a_hung_disk,
         the_operator_removes_a_member_that_is_needed,
         the_primary_changes_during_the_founding,
         a_founder_misses_the_first_entry,

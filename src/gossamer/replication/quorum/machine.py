@@ -137,6 +137,9 @@ class Quorum(QuorumNode):
     def forget_group(self) -> None:
         if self.membership is not None or self.vote.proposal is not None:
             self.renew_identity()
+        self.forget_log()
+
+    def forget_log(self) -> None:
         self.membership = None
         self.durable = no_position()
         self.committed = 0
@@ -145,9 +148,7 @@ class Quorum(QuorumNode):
         """Continue from a snapshot or an AOF that has replaced the data set, and has this last membership entry."""
         if membership is None and self.vote.log_term == 0:
             # R13: this node has acknowledged nothing, so it keeps its ID and its proposal, whose group may exist.
-            self.membership = None
-            self.durable = no_position()
-            self.committed = 0
+            self.forget_log()
         else:
             self.apply(membership)
 

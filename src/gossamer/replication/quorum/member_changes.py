@@ -94,13 +94,14 @@ def may_shrink(node: QuorumNode) -> bool:
 
 
 def next_to_join(node: QuorumNode) -> Member | None:
-    if not node.is_member(node.vote.member_id):
+    """The leader itself or a replica, once it has synced the log. One that is behind could hold up every commit."""
+    needed: i64 = max(node.membership_offset, node.committed_at_tick)
+    if not node.is_member(node.vote.member_id) and node.acknowledged() >= needed:
         return node.myself()
     for peer in node.peers.values():
         report = peer.report
         if report.is_linked and not node.is_member(report.sender.member_id) and node.is_of_group(report):
-            # A member that is far behind would hold up commits as soon as another one fails.
-            if report.acknowledged >= max(node.membership_offset, node.committed_at_tick):
+            if report.acknowledged >= needed:
                 if not may_be_restart(node, peer) and node.backend.may_join(report.sender):
                     return report.sender
     return None
