@@ -187,19 +187,24 @@ def work_through_queues(system: System) -> None:
     """A list and a stream get 1,500 tasks each. A worker needs four seconds for one, and new ones come more slowly."""
     server = system.primary()
     server.call("XGROUP", "CREATE", "events", "workers", "$", "MKSTREAM")
+
+    def work_on_item(client: Any, _: int) -> None:
+        if client.brpop("celery", 1):
+            time.sleep(4)
+
+    def work_on_entry(client: Any, _: int) -> None:
+        for _stream, [(entry, _fields)] in client.xreadgroup(
+            "workers", "first", {"events": ">"}, count=1, block=1000
+        ):
+            time.sleep(4)
+            client.xack("events", "workers", entry)
+
+    # The workers come first: a warning about tasks without any worker would be true.
+    system.keep_doing(work_on_item)
+    system.keep_doing(work_on_entry)
+    server.wait_for_info(blocked_clients=2)
     with server.client() as client:
-        client.pipeline([["LPUSH", "celery", "x" * 1000]] * 1500)
-        client.pipeline([["XADD", "events", "*", "task", "x" * 1000]] * 1500)
-    taken: list[bytes] = []
-
-    def next_entry(client: Any, number: int) -> None:
-        if taken:
-            client.xack("events", "workers", taken.pop())
-        [(_, [(entry, _)])] = client.xreadgroup("workers", "first", {"events": ">"}, count=1, block=1000)
-        taken.append(entry)
-
-    system.keep_doing(lambda client, _: client.brpop("celery", 1), 4)
-    system.keep_doing(next_entry, 4)
+        client.pipeline([["LPUSH", "celery", "x" * 1000], ["XADD", "events", "*", "task", "x" * 1000]] * 1500)
     system.keep_doing(
         lambda client, _: client.pipeline().lpush("celery", "x").lpush("celery", "x").execute(), 10
     )

@@ -9,7 +9,7 @@ from gossamer.ops.common.amounts import number_of
 from gossamer.ops.diagnosis.actions import Task
 from gossamer.ops.diagnosis.finding import NOTICE, WARNING, Finding, Kind
 from gossamer.ops.diagnosis.rule import server_rule
-from gossamer.ops.diagnosis.rules.queues import LONG, consumer_step, survey_name
+from gossamer.ops.diagnosis.rules.queues import LONG, USED_S, consumer_step, survey_name
 from gossamer.ops.diagnosis.server_view import Server, duration
 from gossamer.ops.diagnosis.steps import Step
 from gossamer.ops.sampling.key_survey import Group, survey_of
@@ -101,9 +101,11 @@ def fault_of(server: Server, group: Group) -> GroupFault | None:
             claim_step(server, group),
         )
     if group.unread >= LONG:
+        # A busy consumer reads nothing for as long as its entry takes, which can be longer than the window.
+        is_busy = group.deliveries > 0 and group.idle_s <= USED_S
         return GroupFault(
             "behind",
-            not reads and server.successes("xadd") > 1,
+            not (reads or is_busy) and server.successes("xadd") > 1,
             "A consumer group is behind",
             f"Clients have sent {server.successes('xadd')} XADD and {reads} XREADGROUP {server.span}.",
             consumer_step(name),
