@@ -1,12 +1,12 @@
 """The order in which the addresses of a name are tried, and the error when none accepts."""
 
 import errno
-import os
 import socket
 
 import pytest
 
 from gossamer.system.connecting import FIRST_CHOICES_MAX, Candidates, connect_to_known
+from gossamer.system.sockets import error_text
 from support.network.silent_ports import needs_linux, silent_port
 from support.servers import free_port
 
@@ -39,9 +39,9 @@ def test_the_memory_is_bounded():
 def test_the_error_is_a_refusal_only_if_the_server_cannot_be_at_another_address(other, is_refusal, order):
     candidates = Candidates("db", 1, IPS[:2])
     for number in (errno.ECONNREFUSED, other)[::order]:
-        candidates.on_failed(candidates.take(), OSError(number, os.strerror(number)))
+        candidates.on_failed(candidates.take(), OSError(number, error_text(number)))
     assert isinstance(candidates.error(), ConnectionRefusedError) == is_refusal
-    assert candidates.problem().startswith(os.strerror(errno.ECONNREFUSED)) == is_refusal
+    assert candidates.problem().startswith(error_text(errno.ECONNREFUSED)) == is_refusal
 
 
 @needs_linux

@@ -23,10 +23,14 @@ TEST_PACKAGES: Final = ("pip", "pytest", "colorama", "hypothesis")
 SUITE: Final = Path(__file__).with_name(
     "windows-tests.txt"
 )  # its deselected tests use cat, FIFOs or POSIX messages
-# The package cryptography needs a system library that Wine 8 lacks.
+# Wine 8 lacks system functions that cryptography needs, and one that NumPy needs for the indexes in the last store.
 NOT_UNDER_WINE: Final = [
-    f"--deselect=tests/ops/backup/test_released_stores.py::test_a_released_store_lists_verifies_and_restores[{name}"
-    for name in ("encrypted", "archive")
+    f"--deselect=tests/ops/backup/test_released_stores.py::{name}"
+    for name in (
+        "test_a_released_store_lists_verifies_and_restores[encrypted",
+        "test_a_released_store_lists_verifies_and_restores[archive",
+        "test_a_pin_of_release_0_4_0",
+    )
 ]
 # Wine 8 lacks three things that every supported Windows has. This keeps Python, not Gossamer, from using them.
 WINE_GAPS: Final = """

@@ -1,6 +1,7 @@
 """Stores written by earlier releases still list, verify and restore. Most are backups of Redis 7.2."""
 
 import json
+import os
 import shutil
 from datetime import UTC, datetime
 
@@ -51,6 +52,20 @@ def test_a_released_store_lists_verifies_and_restores(server, capfd, name, optio
             assert b"".join(client.call("LRANGE", "list", 0, -1).plain()) == (b"abc" if moment_ms else b"ab")
             assert client.call("HGETALL", "hash").plain() == [b"f", b"v"]
             assert abs(client.call("PEXPIRETIME", "expiring").plain() - 4_000_000_000_000) < 100
+
+
+@pytest.mark.parametrize("end", ["", os.sep])
+def test_a_backup_is_named_with_the_systems_own_separator(server, tmp_path, capfd, end):
+    store = shutil.copytree(STORES / "plain", tmp_path / "store")
+    backup = min(store.iterdir())
+    assert main(["backup", "verify", f"{backup}{end}"]) == 0
+    assert f"backup   {backup.name}" in capfd.readouterr().out
+    server.call("FLUSHALL")
+    assert main(["restore", f"{backup}{end}", f"127.0.0.1:{server.port}"]) == 0
+    assert f"backup {backup.name} of " in capfd.readouterr().out
+    assert server.value("GET", "key:7") == b"7"
+    assert main(["backup", "prune", f"{backup}{end}", "--keep", "last=1"]) != 0
+    assert f"is one backup, not a store; name {store}" in capfd.readouterr().err
 
 
 def test_a_pin_of_release_0_4_0_keeps_the_backup_before_a_flush(server, tmp_path, capfd):

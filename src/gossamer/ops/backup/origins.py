@@ -50,6 +50,7 @@ from gossamer.ops.stores.backup_records import (
     is_name,
     open_shard,
     read_catalog,
+    split_name,
 )
 from gossamer.ops.stores.object_store import is_object_url, is_web_url
 from gossamer.ops.stores.stores import Absent, Store, open_location
@@ -139,9 +140,7 @@ def parts_of(
         if is_folder:
             store, backups = backups_at(word, choice.key, choice.system)
             if backups:
-                is_named = is_name(os.path.basename(word.rstrip("/"))) or os.path.isfile(
-                    os.path.join(word, MANIFEST)
-                )
+                is_named = is_name(split_name(word)[1]) or os.path.isfile(os.path.join(word, MANIFEST))
                 parts = parts_of_backups(store, backups, is_named, choice, print_line)
                 used = frozenset(int(db) for each in backups for shard in each.shards for db in shard.keys)
                 for part in parts:

@@ -369,26 +369,35 @@ def check_key_fits_any(
         authenticate(store, encrypted[-1], key)
 
 
+def split_name(word: str) -> tuple[str, str]:
+    """The two parts of STORE/NAME. A local path may also have the system's own separator."""
+    if "://" in word:
+        location, _, name = word.rstrip("/").rpartition("/")
+    else:
+        location, name = os.path.split(word.rstrip("/" + os.sep))
+    return location or ".", name
+
+
 def open_store(word: str) -> Store:
     """Open a whole store. Raises StoreError for STORE/NAME: retention would remove a backup made inside it."""
     store = open_location(word)
-    location, slash, name = word.rstrip("/").rpartition("/")
+    location, name = split_name(word)
     if is_name(name):
         with suppress(Absent):
             store.get(MANIFEST)
-            raise StoreError(f"{store.location} is one backup, not a store; name {location or slash or '.'}")
+            raise StoreError(f"{store.location} is one backup, not a store; name {location}")
     return store
 
 
 def backups_at(word: str, key: bytes | None = None, system: str = "") -> tuple[Store, list[Manifest]]:
     """The store and the backups that STORE or STORE/NAME refers to. Raises StoreError, as `backups_in`."""
-    if os.path.isfile(os.path.join(word, MANIFEST)) and not is_name(os.path.basename(word.rstrip("/"))):
+    if os.path.isfile(os.path.join(word, MANIFEST)) and not is_name(split_name(word)[1]):
         word = os.path.realpath(word)  # a link such as `latest`, or `.`
-    location, slash, name = word.rstrip("/").rpartition("/")
+    location, name = split_name(word)
     if not is_name(name):
         store = open_location(word)
         return store, backups_in(store, key, system)
-    store = open_location(location or slash or ".")
+    store = open_location(location)
     manifest = read_manifest(store, name, key)
     if system and name not in [backup.name for backup in read_catalog(store).of_system(system)]:
         raise StoreError(f"{store.where(name)} is not a backup of {system}")

@@ -10,7 +10,6 @@ remaining data and then EOF.
 from __future__ import annotations
 
 import errno
-import os
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from gossamer.server.network.listener import ListenError
 from gossamer.server.network.poller import READ, WRITE, Poller, new_poller
+from gossamer.system.sockets import error_text
 
 FIRST_NUMBER = 8192  # first memory socket number, above all real descriptors
 FIRST_PORT = 49152  # the first source port of connections
@@ -315,7 +315,7 @@ class Network:
         if address in self.listeners:
             raise ListenError(
                 f"Warning: Could not create server TCP listening socket {address[0]}:{address[1]}: bind: "
-                f"{os.strerror(errno.EADDRINUSE)}"
+                f"{error_text(errno.EADDRINUSE)}"
             )
         listener = MemoryListener(address, poller)
         poller.register_socket(listener)
@@ -335,7 +335,7 @@ class Network:
         """Our end of a new connection. Raises ConnectionRefusedError if no server listens there."""
         listener = self.listeners.get(address)
         if listener is None:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
+            raise ConnectionRefusedError(errno.ECONNREFUSED, error_text(errno.ECONNREFUSED))
         local_address = (address[0], self.new_port())
         ours = MemorySocket(local_address, address)
         ours.network = self
