@@ -102,6 +102,11 @@ def test_a_path_is_made_absolute(path, absolute):
     assert absolute_path(path, Files({})) == absolute
 
 
+def test_an_absolute_path_of_this_system_stays_as_it_is(tmp_path):
+    path = bytes(tmp_path / "gossamer.conf")
+    assert absolute_path(path, Files({})) == path
+
+
 def test_a_command_line_becomes_lines():
     assert (
         parse_arguments([b"--port", b"1", b"--bind", b"a", b"b c"]).options == b'port "1" \nbind "a" "b c" '

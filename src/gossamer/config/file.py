@@ -11,6 +11,7 @@ becomes one text: the file, then standard input if '-' comes first or last, then
 
 from __future__ import annotations
 
+import sys
 from typing import Final
 
 from gossamer.base.compat import COMPATS, REDIS_72, Compat
@@ -187,6 +188,10 @@ def start(
 
 def absolute_path(path: bytes, backend: ConfigBackend) -> bytes:
     """`path` resolved against the current directory."""
+    if sys.platform == "win32":
+        import ntpath
+
+        return ntpath.normpath(ntpath.join(backend.current_directory(), path))
     if path.startswith(b"/"):
         return path
     directory = backend.current_directory().rstrip(b"/")
