@@ -409,12 +409,15 @@ class Server(Startable):
             instance = self.running()
             if instance.is_stopped:
                 raise ConnectionRefusedError(errno.ECONNREFUSED, "the server has ended: restart() it")
-            before = instance.server.engine.backends.replication.offset()
+            replication = instance.server.engine.backends.replication
+            before = replication.offset()
             try:
                 reply = instance.run(lambda: instance.execute(argv))
+                has_written = replication.offset() != before  # the iteration may add the writes of others
             finally:
                 self.runtime.iterate()
-            self.wait_for_commit(instance, before)
+            if has_written:
+                self.wait_for_commit(instance, before)
             return reply
 
     def wait_for_commit(self, instance: DataInstance, before: int) -> None:

@@ -2,6 +2,7 @@
 every mutant."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -52,6 +53,12 @@ def test_a_group_elects_its_primary_safely_and_in_time():
     assert problems == []
     assert counts["elections"] > 30
     assert "a majority is connected" in worst_ms
+
+
+@pytest.mark.processes
+def test_execute_does_not_take_a_successors_entries_for_its_own_write():
+    """Here the former primary already follows its successor when the test kit's FAILOVER returns."""
+    assert re.search("FAILOVER on .: b'OK'", campaign("--seed", "874100094", "--kind", "names"))
 
 
 @pytest.mark.parametrize(
