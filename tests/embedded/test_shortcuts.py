@@ -133,8 +133,17 @@ class Interrupt(Exception):
     """As a signal handler raises it."""
 
 
+@pytest.fixture(params=[{}, {"max_connections": 2**31}], ids=["default pool", "unlimited pool"])
+def pooled_db(store, request):
+    with gossamer.open(store, **request.param) as db:
+        db.flushall()
+        yield db
+
+
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, Interrupt])
-def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_reply(db, kind):
+def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_reply(pooled_db, kind):
+    db = pooled_db
+
     def interrupt(frame, event, argument):
         """Python runs signal handlers at the start of a function and after a call."""
         if event != "c_call" and next(places) == stop:
@@ -158,6 +167,9 @@ def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_repl
         assert db.echo("mine") == b"mine"
         assert db.get(f"n{stop}") in (None, b"1")
     assert stop > 20
+    # The pool's lock may be reentrant, so only another thread notices that an interrupt has left it locked.
+    threading.Thread(target=db.set, args=("other", "thread"), daemon=True).start()
+    wait_until(lambda: db.get("other") == b"thread", 20, what="another thread's command")
 
 
 @pytest.mark.skipif((5,) < redis.VERSION < (5, 1), reason="it ignores socket_timeout on unix sockets")

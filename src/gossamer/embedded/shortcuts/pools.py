@@ -84,19 +84,35 @@ class Lender(Mixin):  # type: ignore[misc]
 
 
 class QuickPool(Lender, redis.connection.ConnectionPool):
+    """On Python 3.14, a signal handler can raise between the `__enter__` of a `with` statement and its block, which
+    would leave the lock held for good. `extend` records the acquisition before a handler can run.
+    """
+
     def pop_idle(self) -> QuickConnection | None:
-        with self._lock:
+        lock = self._lock
+        acquired: list[bool] = []
+        try:
+            acquired.extend(map(lock.acquire, (True,)))
             if not self._available_connections:
                 return None
             connection: QuickConnection = self._available_connections.pop()
             self._in_use_connections.add(connection)
             return connection
+        finally:
+            if acquired:
+                lock.release()
 
     def put_idle(self, connection: QuickConnection) -> None:
-        with self._lock:
+        lock = self._lock
+        acquired: list[bool] = []
+        try:
+            acquired.extend(map(lock.acquire, (True,)))
             if connection in self._in_use_connections:  # not after reset()
                 self._in_use_connections.remove(connection)
                 self._available_connections.append(connection)
+        finally:
+            if acquired:
+                lock.release()
 
 
 class Slots:
