@@ -168,8 +168,10 @@ def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_repl
         assert db.get(f"n{stop}") in (None, b"1")
     assert stop > 20
     # The pool's lock may be reentrant, so only another thread notices that an interrupt has left it locked.
-    threading.Thread(target=db.set, args=("other", "thread"), daemon=True).start()
-    wait_until(lambda: db.get("other") == b"thread", 20, what="another thread's command")
+    other = threading.Thread(target=db.set, args=("other", "thread"), daemon=True)
+    other.start()
+    other.join(60)
+    assert db.get("other") == b"thread"
 
 
 @pytest.mark.skipif((5,) < redis.VERSION < (5, 1), reason="it ignores socket_timeout on unix sockets")
