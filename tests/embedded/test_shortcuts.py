@@ -85,8 +85,8 @@ def store(tmp_path_factory):
 
 
 @pytest.fixture
-def db(store):
-    with gossamer.open(store) as client:
+def db(store, request):
+    with gossamer.open(store, **getattr(request, "param", {})) as client:
         client.flushall()
         yield client
 
@@ -133,17 +133,11 @@ class Interrupt(Exception):
     """As a signal handler raises it."""
 
 
-@pytest.fixture(params=[{}, {"max_connections": 2**31}], ids=["default pool", "unlimited pool"])
-def pooled_db(store, request):
-    with gossamer.open(store, **request.param) as db:
-        db.flushall()
-        yield db
-
-
+@pytest.mark.parametrize(
+    "db", [{}, {"max_connections": 2**31}], ids=["default pool", "unlimited pool"], indirect=True
+)
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, Interrupt])
-def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_reply(pooled_db, kind):
-    db = pooled_db
-
+def test_an_interrupt_anywhere_neither_repeats_a_command_nor_misdirects_its_reply(db, kind):
     def interrupt(frame, event, argument):
         """Python runs signal handlers at the start of a function and after a call."""
         if event != "c_call" and next(places) == stop:
