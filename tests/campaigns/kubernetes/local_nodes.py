@@ -80,6 +80,8 @@ def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
     context.mkdir(parents=True)
     if tag in RELEASED.values():
         export_released(tag, context)
+        # Images are built without a network, and an earlier release needs other versions of some libraries.
+        subprocess.run([SCRIPTS / "fetch.sh"], env=ENVIRONMENT | {"PROJECT": str(context)}, check=True)
     else:
         subprocess.run(["cp", "-a", *CONTEXT, context], cwd=PROJECT, check=True)
     if wheel or not is_compiled:
