@@ -82,6 +82,9 @@ def build_image(tag: str, wheel: str | None, is_compiled: bool) -> None:
         export_released(tag, context)
         # Images are built without a network, and an earlier release needs other versions of some libraries.
         subprocess.run([SCRIPTS / "fetch.sh"], env=ENVIRONMENT | {"PROJECT": str(context)}, check=True)
+        # The stand-in for its base image has a newer Python, for which the extra `phonetic` has no wheel.
+        recipe = context / "deploy/Containerfile"
+        recipe.write_text(recipe.read_text().replace(" gcc libc6-dev", " gcc g++ libc6-dev"))
     else:
         subprocess.run(["cp", "-a", *CONTEXT, context], cwd=PROJECT, check=True)
     if wheel or not is_compiled:
