@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from buildtools.library import CompiledModules
-from buildtools.sources import hot_modules
+from buildtools.sources import C_MODULES, hot_modules
 from buildtools.toolchain import Toolchain
+from buildtools.translation import LIBRARY
 from campaigns.platforms import steps
 from campaigns.platforms.steps import VERSION, call, report
 
@@ -55,4 +56,4 @@ def run(work: Path) -> bool:
     built = list(CompiledModules(modules, toolchain, work / "compiled", quick=True).build().rglob("*.so"))
     for_macos = [path for path in built if path.read_bytes().startswith(MACH_O_FOR_ARM)]
     report("built without optimization", f"{len(for_macos)} Mach-O libraries for {len(modules)} modules")
-    return len(for_macos) == len(built) == len(modules) + 2  # the shared library and the Lua bridge
+    return len(for_macos) == len(built) == len([*modules, *C_MODULES, LIBRARY])
