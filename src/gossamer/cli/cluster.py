@@ -372,7 +372,7 @@ SUBCOMMANDS: Final = (
         set_timeout,
         [],
         "10.0.0.1:7000 5000",
-        needs=f"{DISCOVERY} config|set config|rewrite",
+        needs=f"{DISCOVERY} config|set config|rewrite acl|users",
         is_alias=True,
     ),
     declare(

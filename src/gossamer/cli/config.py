@@ -164,7 +164,7 @@ SUBCOMMANDS: Final = (
         ],
         Writes.SERVERS,
         ["gossamer config set @orders maxmemory 2gb appendonly yes"],
-        needs=f"{READS} config|set config|rewrite",
+        needs=f"{READS} config|set config|rewrite acl|users",
         details="`appendonly yes` waits until the append-only file holds all keys. `group-members` also sets the "
         "directive on the listed servers that are not replicas yet, and waits until all are members. Certificate files "
         "are reloaded even if their paths are unchanged.",

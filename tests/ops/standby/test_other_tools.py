@@ -11,9 +11,16 @@ import pytest
 from gossamer.cli.options import UsageError
 from gossamer.cli.standby import site_index
 from gossamer.ops.admin.group_files import without_protection
+from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.parallel import GrowingPool
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.standby_site import ANCHOR_KEY
+from gossamer.ops.diagnosis.actions import KeepChanges
+from gossamer.ops.diagnosis.finding import WARNING, Finding, Place
+from gossamer.ops.diagnosis.permanence import with_permanence
+from gossamer.ops.diagnosis.rules.sites import STANDBY
+from gossamer.ops.diagnosis.steps import Step
+from gossamer.ops.diagnosis.window import Window
 from gossamer.ops.doctor import examination as doctor
 from gossamer.ops.sampling import standby_watch
 from gossamer.ops.sampling.followed import FollowedSystem
@@ -26,9 +33,19 @@ from gossamer.ops.screens.readings import Readings
 from gossamer.ops.standby.records import ANCHOR, record_key
 from gossamer.ops.standby.status import StatusReader
 from support.servers import wait_until
+from support.systems.replicas import attach
 from support.tools.data_path import at, data, do, fails, succeeds
 from support.tools.manager import run_tool
-from support.tools.standby_pairs import Run, accepts_writes, status, user_data, wait_until_healthy
+from support.tools.standby_pairs import (
+    FileServer,
+    Run,
+    Writer,
+    accepts_writes,
+    become_equal,
+    status,
+    user_data,
+    wait_until_healthy,
+)
 from support.tools.tool_runs import Stage
 from support.web.browse import Browse
 
@@ -207,3 +224,82 @@ def test_the_site_to_switch_to_may_be_spelled_differently():
         with pytest.raises(UsageError, match=r"sites: a:1,b:1 or .*a:1") as raised:
             site_index(wanted, ["a:1,b:1", "redis://:secret@a:1"])
         assert "secret" not in str(raised.value)
+
+
+def with_transactions(active, standby):
+    """Copies transactions to the standby, and stops the copy, so that nothing corrects the standby's files."""
+    with Run(active, standby) as run:
+        run.wait_for("follows")
+        with Writer(active) as writer:
+            writer.advance()
+        become_equal([active], [standby])
+    return writer
+
+
+def restarted(server):
+    server.terminate()
+    server.start()
+    wait_until(lambda: server.info()["loading"] == "0")
+    return server
+
+
+@pytest.mark.processes
+@pytest.mark.peers
+@pytest.mark.parametrize("has_acl_file", [False, True])
+@pytest.mark.parametrize("kind", ["redis-server", "valkey-server-9"])
+def test_config_set_keeps_the_files_of_a_protected_server_safe(stage, tmp_path, kind, has_acl_file):
+    (tmp_path / "users.acl").touch()
+    text = "appendonly yes\n" + f"aclfile {tmp_path}/users.acl\n" * has_acl_file
+    with FileServer(kind, tmp_path / "standby", text) as server:
+        writer = with_transactions(stage.primary, server)
+        for limit in (100_000_000, 200_000_000):  # the second time, it has restarted since its protection
+            succeeds("config", "set", server, "maxmemory", limit, "--yes")
+            assert not accepts_writes(server)
+            writer.check(restarted(server))
+            assert int(server.info()["maxmemory"]) == limit and not accepts_writes(server)
+        assert "accepts applications" not in str(status(server)["problems"])
+
+
+@pytest.mark.processes
+@pytest.mark.peers
+def test_config_set_saves_nothing_that_it_cannot_save_safely(stage, tmp_path):
+    with FileServer("valkey-server-9", tmp_path / "standby", "appendonly yes\n") as server:
+        operator = login(server, "config", "set")
+        writer = with_transactions(stage.primary, server)
+        assert "will lose the change" in fails("config", "set", operator, "maxmemory", "100mb", "--yes")
+        writer.check(restarted(server))
+
+
+@pytest.mark.processes
+@pytest.mark.peers
+def test_failover_keeps_the_files_of_protected_servers_safe(stage, tmp_path):
+    text = "appendonly yes\nrepl-diskless-sync-delay 0\n"
+    with (
+        FileServer("valkey-server-9", tmp_path / "first", text) as first,
+        FileServer("valkey-server-9", tmp_path / "second", text) as second,
+    ):
+        attach(second, first)
+        writer = with_transactions(stage.primary, first)
+        succeeds("failover", first, "--yes")
+        first.terminate()
+        writer.check(restarted(second))
+        assert second.info()["role"] == "master" and not accepts_writes(second)
+
+
+@pytest.mark.processes
+@pytest.mark.peers
+@pytest.mark.parametrize("has_aof", [False, True])
+def test_doctor_advises_no_rewrite_that_would_make_a_protected_server_lose_data(stage, tmp_path, has_aof):
+    with FileServer("valkey-server-9", tmp_path / "standby", "appendonly yes\n" * has_aof) as server:
+        with_transactions(stage.primary, server)
+        window = Window()
+        with watching(at(server)) as until:
+            window.add(until(lambda each: statuses(each.sample)).sample)
+        step = Step("Change it", cli_command(at(server), "CONFIG", "SET", "hz", "20"))
+        finding = Finding(WARNING, STANDBY, Place(at(server)), "A title", "A cause.", steps=[step])
+        (completed,) = with_permanence([finding], window)
+        keeping = completed.steps[-1].action
+        if has_aof:
+            assert keeping == KeepChanges((at(server),), ("hz",))
+        else:
+            assert keeping == cli_command(at(server), "CONFIG", "REWRITE")

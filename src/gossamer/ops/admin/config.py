@@ -26,6 +26,7 @@ from gossamer.ops.admin.group_members import GROUP_MEMBERS, GroupSwitch
 from gossamer.ops.admin.named_servers import add_named
 from gossamer.ops.admin.replication_login import stale_logins, user_in
 from gossamer.ops.admin.served_certificates import ServedCertificates
+from gossamer.ops.common.acl_saving import rewrite_config
 from gossamer.ops.common.advice import target_text
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable
@@ -358,7 +359,7 @@ def change_all(
             if needs_quorum and "durability" in wanted and server.is_primary:
                 # Once its replicas have joined the quorum, they would refuse it after a restart without the directive.
                 with suppress(Refused):  # `write_file` reports it
-                    server.call("CONFIG", "REWRITE")
+                    rewrite_config(server.connection)
                     saved.append(server)
         except (Refused, Unreachable) as error:
             touched.sort(key=lambda each: not each.is_primary)  # undo on primaries first; see durability.py
@@ -399,7 +400,7 @@ def undo(session: Session, server: InspectedServer, before: Settings, is_saved: 
         if current(server, before) != before:
             set_together(server, before)
         if is_saved:
-            server.call("CONFIG", "REWRITE")
+            rewrite_config(server.connection)
     except (Refused, Unreachable) as error:
         session.print_error(f"{error}: it may still have the new {', '.join(before)}")
         return False

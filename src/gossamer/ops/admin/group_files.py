@@ -9,11 +9,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.common.acl_rules import SAVED, is_own
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.replication import status_of
 from gossamer.ops.common.session import Session
 from gossamer.ops.common.system_nodes import InspectedServer
-from gossamer.ops.standby.acl_rules import SAVED, is_own
 
 UNREPORTED: Final = "it runs release 0.5.0, or this user may not run CONFIG GET"
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.view import ClusterView, Member, format_address, open_view
+from gossamer.ops.common.acl_saving import rewrite_config
 from gossamer.ops.common.amounts import number_of
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.guard import check_change
@@ -86,7 +87,7 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
         for member in view.members:
             try:
                 member.call("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
-                member.call("CONFIG", "REWRITE")
+                rewrite_config(member.open())
             except Refused as error:
                 session.print_line(f"ERR setting node-timeout for {member}: {error.text}")
                 continue

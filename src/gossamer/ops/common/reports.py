@@ -186,3 +186,9 @@ def has_keyspace_section(text: str) -> bool:
 
 NO_INFO: Final = Info({})
 NO_SETTINGS: Final = Report({})
+
+
+def release_of(fields: Info) -> list[int]:
+    """The parts of a server's version; none if it does not report one."""
+    version = fields.get("valkey_version") or fields.get("redis_version")
+    return [int(part) for part in version.split(".") if part.isdecimal()] if version else []

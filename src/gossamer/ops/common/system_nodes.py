@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.acl_saving import rewrite_config
 from gossamer.ops.common.channel import TIMED_OUT
 from gossamer.ops.common.client import (
     Connection,
@@ -74,7 +75,7 @@ class ConnectedServer:
     def save_settings(self, session: Session, loss: str) -> bool:
         """Send CONFIG REWRITE. If that is refused, warn that the server "will lose ..." and return False."""
         try:
-            self.call("CONFIG", "REWRITE")
+            rewrite_config(self.open())
         except Refused as error:
             session.print_line(f"*** {self} will lose {loss}: {error.text}")
             return False

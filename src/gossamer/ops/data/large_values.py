@@ -22,13 +22,13 @@ from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import warn_once
 from gossamer.ops.common.errors import DataError
 from gossamer.ops.common.memory_sizes import uncompressed_memory
+from gossamer.ops.common.reports import release_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.dataset import TIME_MAX_MS, Name, key_text
 from gossamer.ops.data.key_sizes import KeySizes, reply_to
 from gossamer.ops.data.key_snapshot import SNAPSHOT_FAILURES, KeySnapshot
 from gossamer.ops.data.piece_reader import PieceReader
 from gossamer.ops.data.router import Request
-from gossamer.ops.data.server_info import release_of
 from gossamer.ops.data.watched_key import Changed, NotInPieces, WatchedKey
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, at_least
 from gossamer.rdb.reader import KeyAttributes

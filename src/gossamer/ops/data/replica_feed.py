@@ -33,11 +33,11 @@ from gossamer.ops.common.link_limits import BACKLOG, Limit, LinkEvidence, megaby
 from gossamer.ops.common.messages import Message
 from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.replication import ReplicationStatus, stream_status
-from gossamer.ops.common.reports import NO_INFO, Info
+from gossamer.ops.common.reports import NO_INFO, Info, release_of
 from gossamer.ops.common.stalls import RetryLimit, StatusLog
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused, next_line, send_options
-from gossamer.ops.data.server_info import may_mix_databases, release_of
+from gossamer.ops.data.server_info import may_mix_databases
 from gossamer.ops.data.shards import (
     best_first,
     has_other_history,

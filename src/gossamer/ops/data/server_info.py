@@ -12,7 +12,7 @@ from gossamer.ops.common.client import Refused, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.inquiries import ServerInfo, info_of, info_reply
 from gossamer.ops.common.replication import ReplicationStatus
-from gossamer.ops.common.reports import Info
+from gossamer.ops.common.reports import Info, release_of
 from gossamer.ops.data.dataset import DataError
 from gossamer.rdb.format import (
     VERSION_LAST,
@@ -51,12 +51,6 @@ def expiring_hashes(fields: Info) -> int | None:
     release = release_of(fields)
     predates_them = release < ([9] if "valkey_version" in fields else [7, 4])
     return 0 if release and predates_them and "gossamer_version" not in fields else None
-
-
-def release_of(fields: Info) -> list[int]:
-    """The parts of a server's version; none if it does not report one."""
-    version = fields.get("valkey_version") or fields.get("redis_version")
-    return [int(part) for part in version.split(".") if part.isdecimal()] if version else []
 
 
 def may_have_expiring_sets(fields: Info) -> bool:

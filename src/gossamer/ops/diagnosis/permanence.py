@@ -14,16 +14,19 @@ from typing import Final, NamedTuple
 
 from gossamer.config.shared import is_shared
 from gossamer.ops.admin.replication_login import PRIMARY_PASSWORD
+from gossamer.ops.common.acl_saving import loads_as_default
 from gossamer.ops.common.commands import Command, cli_command
 from gossamer.ops.diagnosis.actions import USERS, Change, Condition, KeepChanges, RunDoctor
 from gossamer.ops.diagnosis.config_commands import setting_names
 from gossamer.ops.diagnosis.finding import Finding
 from gossamer.ops.diagnosis.key_counts import successes
+from gossamer.ops.diagnosis.rules.sites import READ_ONLY_ROLES
 from gossamer.ops.diagnosis.steps import KEEP, PREVENT, REPAIR, Step, with_alternatives
 from gossamer.ops.diagnosis.system_view import NAMED_MAX, listed
 from gossamer.ops.diagnosis.window import WINDOW_S, Window
 from gossamer.ops.sampling.samples import SENTINEL, NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
+from gossamer.ops.sampling.standby_view import statuses
 
 ROLE: Final = "replicaof"
 REWRITE: Final = ("CONFIG", "REWRITE")
@@ -192,6 +195,9 @@ class Keeper:
             return
         if name == ROLE and (quorum.is_self_electing or (not has_file and self.has_sentinels(node))):
             return  # the others tell it its role
+        if self.must_not_be_saved(node):
+            yield REWRITE if change.is_rewritten and has_file else BY_HAND  # our tools rewrite it safely
+            return
         acl_file = all_settings(node).get("aclfile")
         if acl_file and name in (USERS, "requirepass"):  # that file overrides requirepass
             yield SAVE_USERS
@@ -201,6 +207,11 @@ class Keeper:
             yield BY_HAND
         else:
             yield REWRITE
+
+    def must_not_be_saved(self, node: NodeSample) -> bool:
+        """Whether a plain CONFIG REWRITE or ACL SAVE would make it lose data at a restart: see `acl_saving.py`."""
+        site = statuses(self.window.latest).get(node.system)
+        return site is not None and site["role"] in READ_ONLY_ROLES and loads_as_default(node.info)
 
     def has_sentinels(self, node: NodeSample) -> bool:
         return any(

@@ -16,6 +16,7 @@ from typing import Final
 from gossamer.ops.admin.group_files import MemberFiles, member_files
 from gossamer.ops.admin.replication_login import refused_by_shards, stale_logins
 from gossamer.ops.common import runtime
+from gossamer.ops.common.acl_rules import is_own
 from gossamer.ops.common.channel import TUNNEL_TIMEOUT_S
 from gossamer.ops.common.client import Connection, Refused, Unreachable, encode, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, as_list, nodes_mentioning
@@ -56,7 +57,6 @@ from gossamer.ops.sampling.probes import REFUSAL
 from gossamer.ops.sampling.samples import PATIENCE_S, PRIMARY, SENTINEL, SLOW, UNKNOWN, NodeSample, Sample
 from gossamer.ops.sampling.standby_view import STANDBY, store
 from gossamer.ops.sampling.standby_watch import SiteWatch, first_primary, has_copying_client, is_default_user
-from gossamer.ops.standby.acl_rules import is_own
 from gossamer.ops.standby.status import StatusReader
 from gossamer.resp.reply_reader import ErrorReply
 

@@ -16,6 +16,7 @@ from gossamer.ops.backup.create import server_name
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.parallel import in_parallel
+from gossamer.ops.common.reports import release_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.compare import CHANGING, Comparison
 from gossamer.ops.data.dataset import DataError, Name, PrintLine
@@ -23,7 +24,6 @@ from gossamer.ops.data.digest import Digest, digest_of
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_snapshot import SNAPSHOT_FAILURES, KeySnapshot
 from gossamer.ops.data.router import Request, Router
-from gossamer.ops.data.server_info import release_of
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.analysis.measure import KIND_MODULE
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from gossamer.ops.common.acl_rules import MOVING_SLOTS, SAVED, CommandTable, Edits, User, is_own
 from gossamer.ops.common.client import Refused, Reply, text_of
 from gossamer.ops.common.targets import Address
-from gossamer.ops.standby.acl_rules import MOVING_SLOTS, SAVED, CommandTable, Edits, User, is_own
 from gossamer.resp.reply_reader import ErrorReply
 
 # A refusal of the key instead would mean that the user may write other keys.

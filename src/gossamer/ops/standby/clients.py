@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from typing import Final
 
+from gossamer.ops.common.acl_rules import MOVING_SLOTS, WRITER
 from gossamer.ops.common.client import Connection, Refused, pairs, text_of
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.common.reports import Info
 from gossamer.ops.sampling.client_list import client_fields
-from gossamer.ops.standby.acl_rules import MOVING_SLOTS, WRITER
 from gossamer.resp.reply_reader import ErrorReply
 
 Client = dict[str, str]  # a line of CLIENT LIST

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from gossamer.ops.common.acl_rules import ROLE
 from gossamer.ops.common.discovery import Connect, System
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.standby.acl_rules import ROLE
 from gossamer.ops.standby.logins import DELETE_THE_LINE, rewrite_warnings
 from gossamer.ops.standby.protection import WriteProtection
 from gossamer.ops.standby.server_protection import MARK_FIELD

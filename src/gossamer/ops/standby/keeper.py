@@ -16,11 +16,11 @@ from typing import Final
 
 from gossamer.ops.backup.follow import FAILURES
 from gossamer.ops.common import runtime
+from gossamer.ops.common.acl_rules import is_own
 from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import as_list, sentinel_node
 from gossamer.ops.common.stalls import RetryLimit
 from gossamer.ops.common.targets import Target
-from gossamer.ops.standby.acl_rules import is_own
 from gossamer.ops.standby.copying import StandbyCopy
 from gossamer.ops.standby.durability import doubt_about_role
 from gossamer.ops.standby.findings import Findings, node_warnings, restart_warnings

@@ -9,10 +9,10 @@ import hashlib
 from collections.abc import Mapping
 from typing import Final
 
+from gossamer.ops.common.acl_rules import WRITER, is_own
+from gossamer.ops.common.acl_saving import DEFAULT, REWRITE, Reading
 from gossamer.ops.common.client import Connection, pairs, unless_denied
 from gossamer.ops.common.targets import Address
-from gossamer.ops.standby.acl_protection import DEFAULT, REWRITE, Reading
-from gossamer.ops.standby.acl_rules import WRITER, is_own
 
 SET_AT_RUN_TIME: Final = "Change that password by CONFIG SET requirepass and CONFIG REWRITE"
 DELETE_THE_LINE: Final = "Delete that line, unless you have written it yourself"

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Final
 
+from gossamer.ops.common.acl_rules import SAVED
+from gossamer.ops.common.acl_saving import Reading, encoded
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.memory_sizes import expanded_data_bytes, lack_of_room
@@ -20,8 +22,7 @@ from gossamer.ops.data.destination import InfoSnapshot, select_databases
 from gossamer.ops.data.removed_keys import NOWHERE
 from gossamer.ops.data.router import NoDatabase
 from gossamer.ops.data.shards import data_shards
-from gossamer.ops.standby.acl_protection import NO_PASSWORD, AclProtection, Reading, encoded
-from gossamer.ops.standby.acl_rules import SAVED
+from gossamer.ops.standby.acl_protection import NO_PASSWORD, AclProtection
 from gossamer.ops.standby.definitions import is_of_keys, remaining_losses
 from gossamer.ops.standby.findings import node_warnings
 from gossamer.ops.standby.index_comparison import IndexComparison

@@ -10,6 +10,8 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.acl_rules import User, is_own, is_temporary, parse_users
+from gossamer.ops.common.acl_saving import CommandTables, Reading, checked
 from gossamer.ops.common.client import Connection, Refused, Unreachable, unless_denied
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.errors import TIMEOUTS
@@ -19,14 +21,7 @@ from gossamer.ops.common.suppress import cleanup_on_error
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.router import Router
-from gossamer.ops.standby.acl_protection import (
-    SHARING_WAIT_S,
-    CommandTables,
-    Reading,
-    checked,
-    log_in_as_writer,
-)
-from gossamer.ops.standby.acl_rules import User, is_own, is_temporary, parse_users
+from gossamer.ops.standby.acl_protection import SHARING_WAIT_S, log_in_as_writer
 from gossamer.ops.standby.node_protection import NodeProtection as NodeProtection
 from gossamer.ops.standby.server_protection import COMMAND, FIELD, ServerProtection, mark_in
 

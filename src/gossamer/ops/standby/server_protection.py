@@ -8,9 +8,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from gossamer.ops.common.acl_rules import ROLE
+from gossamer.ops.common.acl_saving import Reading
 from gossamer.ops.common.client import Connection, Refused
-from gossamer.ops.standby.acl_protection import AclProtection, Reading
-from gossamer.ops.standby.acl_rules import ROLE
+from gossamer.ops.standby.acl_protection import AclProtection
 from gossamer.ops.standby.clients import applications, close_clients
 from gossamer.ops.standby.logins import RequiredPassword
 from gossamer.ops.standby.node_protection import NodeProtection

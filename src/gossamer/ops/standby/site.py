@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.acl_saving import Reading
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, text_of
 from gossamer.ops.common.discovery import System
 from gossamer.ops.common.inquiries import info_of
@@ -25,7 +26,6 @@ from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import Request, SystemRouter
 from gossamer.ops.sampling.client_list import STANDBY_CLIENT, client_fields
-from gossamer.ops.standby.acl_protection import Reading
 from gossamer.ops.standby.full_memory import write_record, write_records
 from gossamer.ops.standby.logins import SET_AT_RUN_TIME, rewrite_warnings
 from gossamer.ops.standby.marks import (

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.acl_saving import rewrite_config
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word, address_in, pairs, text_of
 from gossamer.ops.common.discovery import as_list, read_sentinel
 from gossamer.ops.common.errors import NO_HINT, ErrorCause
@@ -134,7 +135,7 @@ class SentinelPromotion:
             """
             server.call("CONFIG", "SET", "replica-priority", own)
             with suppress(Refused):  # then the temporary priority cannot be in the file either
-                server.call("CONFIG", "REWRITE")
+                rewrite_config(server)
 
         self.on(address, set_and_save)
 
@@ -304,7 +305,7 @@ class SentinelPromotion:
             if is_replaced:
                 server.call("REPLICAOF", new.host, new.port)  # or it would accept the paused writes
                 with suppress(Refused):  # the Sentinels then demote it after a restart
-                    server.call("CONFIG", "REWRITE")
+                    rewrite_config(server)
             server.call("CLIENT", "UNPAUSE")
             if is_replaced and runtime.monotonic() > paused_until_s:
                 raise Stop(
