@@ -85,6 +85,7 @@ class Servers:
         client = WireClient(self.tls_port or self.entry.port, timeout_s=TIMEOUT_S)
         if self.tls_port:
             context = ssl.create_default_context(cafile=self.entry.directory / "ca.crt")
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the tests' CA has no key usage extension
             client.start(context.wrap_socket(client.socket, server_hostname="server"), TIMEOUT_S)
         if greeting:
             client.send(*greeting.split())
