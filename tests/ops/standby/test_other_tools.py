@@ -303,3 +303,24 @@ def test_doctor_advises_no_rewrite_that_would_make_a_protected_server_lose_data(
             assert keeping == KeepChanges((at(server),), ("hz",))
         else:
             assert keeping == cli_command(at(server), "CONFIG", "REWRITE")
+
+
+@pytest.mark.processes
+@pytest.mark.peers
+def test_a_copy_learns_only_once_which_values_the_standby_cannot_read(stage, tmp_path):
+    def copy_again(name):
+        do(active, f"COPY hash {name}")
+        wait_until(lambda: do(server, f"HGET {name} field") == b"value", 60)
+
+    def failed_restores():
+        return server.info("commandstats")["cmdstat_restore"].split("failed_calls=")[1]
+
+    active = stage.primary
+    do(active, "HSET hash field value")
+    with FileServer("redis-server-6.2", tmp_path / "standby") as server, Run(active, server) as run:
+        run.wait_for("follows")
+        copy_again("first")
+        failed = failed_restores()
+        for number in range(5):
+            copy_again(f"later-{number}")
+        assert failed_restores() == failed != "0"

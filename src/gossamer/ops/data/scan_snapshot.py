@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from gossamer.ops.common.client import Connection, Refused, Reply, Word
 from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.inquiries import counted_info_of, info_of
-from gossamer.ops.common.reports import NO_INFO, Info
+from gossamer.ops.common.reports import NO_INFO, Info, release_of
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import (
     AUX_OMITTED,
@@ -38,7 +38,6 @@ from gossamer.ops.data.server_info import (
     check_count,
     libraries_of,
     may_have_protected_keys,
-    release_of,
     search_data_of,
     version_for_all_keys,
 )

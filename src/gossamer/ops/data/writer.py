@@ -11,11 +11,9 @@ Invariant: every entry is counted under exactly one outcome in the `KeyTally`, o
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
@@ -182,7 +180,7 @@ class KeyWriter:
         self.on_conflicts: Callable[[list[Entry]], None] | None = None
         self.pending: list[Entry] = []
         self.pending_bytes = 0
-        self.encoders = defaultdict[Address, RequestEncoder](partial(RequestEncoder, self.replaces))
+        self.encoders: dict[Address, RequestEncoder] = {}
         self.in_flight: list[Sent] = []
         self.conflicts: list[Encoded] = []
         self.may_have_written = False
@@ -234,8 +232,15 @@ class KeyWriter:
             self.receive([])
             self.write_each(left)
 
+    def encoder(self, address: Address) -> RequestEncoder:
+        """A live copy makes a new writer for every key that it copies again, and must not cause an error each time."""
+        if address not in self.encoders:
+            self.encoders[address] = RequestEncoder(self.replaces)
+            self.encoders[address].rejected_versions.update(self.router.link(address).rejected_versions)
+        return self.encoders[address]
+
     def encode_batch(self, address: Address, entries: list[Entry]) -> EncodedBatch:
-        return self.encoders[address].encode(entries, self.router.clock(address).now_ms())
+        return self.encoder(address).encode(entries, self.router.clock(address).now_ms())
 
     def replies_per_key(self) -> int:
         return 1
@@ -274,7 +279,7 @@ class KeyWriter:
                     failed.append(entry)
                     if entry.value_type == TYPE_STRING and code in (b"ERR", b"NOPERM"):
                         # The node refuses our SET, as Redis before 6.2 does with PXAT. Use RESTORE from now on.
-                        self.encoders[sent.pipeline.link.address].uses_set = False
+                        self.encoder(sent.pipeline.link.address).uses_set = False
         self.tally.written += len(written)
         for entry in written if sent.lost else ():
             if what := sent.lost.get(entry):
@@ -318,7 +323,7 @@ class KeyWriter:
         """The best encoding that the key's node has not rejected; None if the key needs no RESTORE."""
         if self.count_if_expired(entry):
             return None
-        unknown = self.encoders[self.router.owner_of(entry.key)].rejected_versions
+        unknown = self.encoder(self.router.owner_of(entry.key)).rejected_versions
         if oldest_version(entry.value_type) not in unknown:
             return Encoded(entry, entry)
         for version in VERSIONS if len(entry.value) <= CONVERTED_MAX_BYTES else ():
@@ -387,8 +392,10 @@ class KeyWriter:
             in error.message  # earlier releases of Gossamer also say so of sets with expiring members
             and (entry.value_type in FOREIGN_TYPES or is_expiring_set(entry.value_type))
         ):
-            encoder = self.encoders[self.router.owner_of(entry.key)]
-            encoder.rejected_versions.add(int(oldest_version(entry.value_type)))
+            node, version = self.router.owner_of(entry.key), int(oldest_version(entry.value_type))
+            self.encoder(node).rejected_versions.add(version)
+            if b"payload version" in error.message:
+                self.router.link(node).rejected_versions.add(version)
             return False
         elif is_denial(error.message):  # RESTORE is not offered, or not for this format
             self.write_pieces(encoded.original, error.code() == b"NOPERM")

@@ -32,7 +32,7 @@ class ReadingWriter(KeyWriter):
     def encode_batch(self, address: Address, entries: list[Entry]) -> EncodedBatch:
         if not self.old.is_saving:
             return super().encode_batch(address, entries)
-        encoder, now_ms = self.encoders[address], self.router.clock(address).now_ms()
+        encoder, now_ms = self.encoder(address), self.router.clock(address).now_ms()
         batch, requests = EncodedBatch(), []
         for entry in entries:
             single = encoder.encode([entry], now_ms)
