@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import threading
 import time
 from datetime import datetime
 
@@ -10,6 +11,7 @@ import pytest
 import gossamer
 from gossamer.cli.values import moment_ms
 from gossamer.ops.backup.archive import moment_text
+from gossamer.ops.backup.archiver import Archiver
 from gossamer.ops.backup.flush_watch import SIMULTANEOUS_MS
 from ops.backup.released import STORES
 from support.servers import wait_until
@@ -115,6 +117,30 @@ def test_an_archived_flush_does_not_hide_a_later_flush_of_another_database(serve
     assert command.endswith(" --dry-run") and keys_of(server, 1) == set()
     run(command.replace("--dry-run", "--db 1"))
     assert keys_of(server, 1) == set(KEYS)
+
+
+@pytest.mark.processes
+def test_an_archiver_that_is_stopped_while_it_stores_a_flush_still_finds_its_slots(store, monkeypatch):
+    def stopped_before_storing(archiver):
+        if archiver.timeline.flushes.unmarked and not has_seen_flush.is_set():
+            has_seen_flush.set()
+            assert archiver.stopping.wait(60)
+        store_stream(archiver)
+
+    store_stream, has_seen_flush = Archiver.store, threading.Event()
+    monkeypatch.setattr(Archiver, "store", stopped_before_storing)
+    with gossamer.Cluster(2, 0, repl_diskless_sync_delay=0) as cluster:
+        cluster.open_ports()
+        client = cluster.client()
+        for key in KEYS:
+            client.set(key, 1)
+        with following(cluster.nodes[0].port, store, every_s=0.01) as lines:
+            archived_until(store, now_ms())
+            client.flushall()
+            assert has_seen_flush.wait(60)
+        for command in commands_in("\n".join(lines)):
+            run(command)
+        assert all(map(client.get, KEYS))
 
 
 @pytest.mark.processes

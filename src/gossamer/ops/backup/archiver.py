@@ -237,6 +237,7 @@ class Archiver:
         self.threads: list[threading.Thread] = []
         self.uploads = GrowingPool()
         self.stopping, self.stopped = runtime.new_event(), runtime.new_event()
+        self.has_ended = False  # no confirmation follows; `stopping` is set before the last ones
         self.is_live = runtime.new_event()  # set once the first moment can be restored
         self.problem: Exception | None = None  # why a new backup is needed
         self.delay = ""  # why moments are not being confirmed
@@ -390,6 +391,7 @@ class Archiver:
                 self.report_problems()
             if self.timeline.confirmed_ms:
                 self.confirm_the_end()
+                self.has_ended = True
                 for _ in attempts(STALLED_S, CONFIRM_S):  # what is not stored now is lost
                     self.store()
                     if not self.store_error or self.damage:
@@ -583,7 +585,7 @@ class Archiver:
         name, flushes = self.backup.manifest.name, self.timeline.flushes
         has_shards = len(self.backup.shards) > 1
         for flush, part in flushes.unmarked.copy():
-            if has_shards and not (self.slots.covers(part) or self.delay or self.stopping.is_set()):
+            if has_shards and not (self.slots.covers(part) or self.delay or self.has_ended):
                 break  # the next confirmation shows its slots
             writer = self.receivers[0].writer
             if not flushes.is_marked(flush):
@@ -607,7 +609,7 @@ class Archiver:
         """Log each flush once the archive has reached it, so that the printed command works at once."""
         manifest, options = self.backup.manifest, self.backup.options
         waiting = self.timeline.flushes.unreported
-        is_stuck = self.is_live.is_set() and (self.stopping.is_set() or bool(self.delay))
+        is_stuck = self.is_live.is_set() and (self.has_ended or bool(self.delay))
         delay_ms = SIMULTANEOUS_MS if len(self.backup.shards) > 1 else 0  # other shards may follow
         while waiting and (waiting[0][1] + delay_ms <= self.checkpoint_ms or is_stuck):
             flush, at_ms = waiting[0]
