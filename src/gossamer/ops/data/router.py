@@ -123,9 +123,7 @@ class RouterLink:
         self.loss: Unreachable | None = None  # how the last exchange failed
         self.db_index = -1
         self.in_flight: deque[Pipeline] = deque()
-        self.rejected_versions: set[int] = (
-            set()
-        )  # the RDB versions that RESTORE has refused on this connection
+        self.rejected_versions: set[int] = set()  # RDB versions that RESTORE refused on this connection
 
     def send(self, db_index: int, data: bytes, count: int) -> Pipeline:
         """Send `count` encoded requests without waiting for their replies."""
