@@ -20,6 +20,11 @@ REDIS_8 = f"""{FIELDS} | {STRINGS} | HEXPIRE h 500 FIELDS 1 a XX | HSETEX h FIEL
     | ZADD z 5 a | ZUNIONSTORE y 2 z z AGGREGATE COUNT"""
 VALKEY_9 = f"""{FIELDS} | HPEXPIREAT h 90000000000000 XX GT FIELDS 1 a | HPEXPIREAT h 9223372036854775807 FIELDS 1 b
     | GEOADD g 1 1 in 5 5 out | GEOSEARCHSTORE d g BYPOLYGON 3 0 0 4 0 0 4 STOREDIST"""
+WRONGLY_PROPAGATED = [
+    ("redis:8.8", "MSETEX 1 key value EX 100 EX 200"),
+    ("valkey:9.1", "MSETEX 1 key value EX 100 EX 200"),
+    ("valkey:9.1", "HSETEX key EX 100 EX 200 FIELDS 1 field value"),
+]
 
 
 def data_of(server):
@@ -44,9 +49,10 @@ def data_of(server):
 
 
 def repeats_an_expiry(argv):
-    """Redis 8.8.0 and Valkey 9.1.0 propagate such an MSETEX in a form that even their own replicas refuse."""
+    """Whether the primary propagates it in a form that even its own replicas refuse: see WRONGLY_PROPAGATED."""
     words = [word.upper() for word in argv]
-    return words[:1] == [b"MSETEX"] and any(words.count(unit) > 1 for unit in (b"EX", b"PX", b"EXAT"))
+    is_repeated = any(words.count(unit) > 1 for unit in (b"EX", b"PX", b"EXAT"))
+    return is_repeated and words[0] in (b"MSETEX", b"HSETEX")
 
 
 def check(primary, replica, script, group, all_cases, is_left_out=lambda argv: False):
@@ -107,15 +113,22 @@ def test_a_replica_with_default_settings_applies_the_writes_of_any_release(peer,
         check(primary, replica, script, group, all_cases, repeats_an_expiry)
 
 
-@pytest.mark.parametrize("peer", ["redis:8.8", "valkey:9.1"])
-def test_a_replica_syncs_again_after_an_msetex_that_its_primary_has_propagated_wrongly(peer):
-    with start_peer(peer, *AT_ONCE) as primary, start_gossamer("redis:7.2") as replica:
-        replica.call("REPLICAOF", "127.0.0.1", primary.port)
+@pytest.mark.parametrize(("peer", "write"), WRONGLY_PROPAGATED)
+def test_a_replica_syncs_again_after_a_write_that_its_primary_has_propagated_wrongly(peer, write):
+    with (
+        start_peer(peer, *AT_ONCE) as primary,
+        start_peer(peer) as own_replica,
+        start_gossamer("redis:7.2") as replica,
+    ):
         primary.call("SET", "first", 1)
-        wait_until(lambda: replica.call("GET", "first").plain() == b"1")
-        assert primary.call("MSETEX", 1, "key", "value", "EX", 100, "EX", 200).plain() == 1
-        wait_until(lambda: replica.call("GET", "key").plain() == b"value")
+        for each in (own_replica, replica):
+            each.call("REPLICAOF", "127.0.0.1", primary.port)
+            wait_until(lambda each=each: each.call("GET", "first").plain() == b"1")
+        assert primary.call(*write.split()).plain() == 1
+        wait_until(lambda: replica.call("EXISTS", "key").plain() == 1)
         assert data_of(replica) == data_of(primary)
+        # Once a release applies its own write, the test above must draw it again.
+        wait_until(lambda: b"unexpected_error_replies:1" in own_replica.call("INFO", "stats").raw)
 
 
 def test_a_newer_payload_is_propagated_in_the_version_of_the_release(servers):
