@@ -215,6 +215,19 @@ def test_sentinels_promote_a_marked_replica_only_if_it_is_named():
 
 
 @pytest.mark.slow
+def test_it_warns_if_it_may_not_remove_a_temporary_priority_from_the_file():
+    with KitWorld() as world:
+        system = Sentinels(world, replica_priority=0)
+        marked = system.servers[1]
+        for each in (*system.servers, *system.sentinels):
+            each.value("ACL", "SETUSER", "operator", "on", ">secret", "~*", "&*", "+@all")
+        marked.value("ACL", "SETUSER", "operator", "-config|rewrite")
+        run = world.succeed(f"failover redis://operator:secret@{system.sentinels[0]} --to {marked} --yes")
+        assert f"{marked} may have `replica-priority 1` instead of 0" in run.text
+        assert marked.value("CONFIG", "GET", "replica-priority")[1] == b"0"
+
+
+@pytest.mark.slow
 def test_the_doctor_examines_every_named_replica_and_passes_over_a_marked_one():
     with KitWorld() as world:
         primary, marked, other = Replicated(world, 2).servers

@@ -11,9 +11,11 @@ import pytest
 from gossamer.cli.options import UsageError
 from gossamer.cli.standby import site_index
 from gossamer.ops.admin.group_files import without_protection
+from gossamer.ops.common.acl_saving import rewrite_config
+from gossamer.ops.common.client import Connection, Refused
 from gossamer.ops.common.commands import cli_command
 from gossamer.ops.common.parallel import GrowingPool
-from gossamer.ops.common.targets import parse_target
+from gossamer.ops.common.targets import Access, Address, parse_target
 from gossamer.ops.data.standby_site import ANCHOR_KEY
 from gossamer.ops.diagnosis.actions import KeepChanges
 from gossamer.ops.diagnosis.finding import WARNING, Finding, Place
@@ -268,6 +270,21 @@ def test_config_set_saves_nothing_that_it_cannot_save_safely(stage, tmp_path):
         writer = with_transactions(stage.primary, server)
         assert "will lose the change" in fails("config", "set", operator, "maxmemory", "100mb", "--yes")
         writer.check(restarted(server))
+
+
+@pytest.mark.processes
+@pytest.mark.peers
+@pytest.mark.parametrize("denied", ["-acl|setuser -multi", "-config|get"])
+def test_a_user_who_lacks_a_right_leaves_the_files_of_a_protected_server_safe(stage, tmp_path, denied):
+    with FileServer("valkey-server-9", tmp_path / "standby", "appendonly yes\n") as server:
+        do(server, f"ACL SETUSER operator on >secret ~* +@all {denied}")
+        writer = with_transactions(stage.primary, server)
+        with Connection(Address("127.0.0.1", server.port), Access()) as connection:
+            connection.authenticate("operator", "secret")
+            with pytest.raises(Refused, match="NOPERM"):
+                rewrite_config(connection)
+        writer.check(restarted(server))
+        assert not accepts_writes(server)
 
 
 @pytest.mark.processes

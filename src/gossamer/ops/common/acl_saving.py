@@ -242,6 +242,9 @@ def rewrite_config(connection: Connection) -> None:
         if reading.denial is not None:
             raise reading.denial
         if not node.table().can_write(reading.users[DEFAULT]):  # after a restart, it is as its files are
+            # These change nothing. If either is denied, the file would lose the write commands or the lock.
+            connection.call("ACL", "SETUSER", DEFAULT)
+            connection.call("CONFIG", "GET", MIN_REPLICAS)
             groups = node.saving(reading, True)
     if groups and (error := node.first_error(list(chain(*node.run_groups(groups))))):
         raise error

@@ -134,8 +134,14 @@ class SentinelPromotion:
             This is repeated as a whole: a restart in between loads the temporary one, which a Sentinel has saved.
             """
             server.call("CONFIG", "SET", "replica-priority", own)
-            with suppress(Refused):  # then the temporary priority cannot be in the file either
+            try:
                 rewrite_config(server)
+            except Refused as error:
+                if error.code() == "NOPERM":  # otherwise a Sentinel could not write the file either
+                    self.session.print_line(
+                        f"*** {address} may have `replica-priority {temporary}` instead of {own} in its "
+                        f"configuration file: {error.text}"
+                    )
 
         self.on(address, set_and_save)
 
