@@ -10,7 +10,7 @@ from gossamer.ops.common import runtime
 from support.released_backups import SHARD_KEYS, fill, start_empty, strings
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
-from support.tools.archiving import archived_until, following, now_ms
+from support.tools.archiving import archived_until, following, now_ms, settle
 from support.tools.data_path import AT_ONCE, add_empty_primary, data, do, fails, succeeds, tool
 
 KEEP = ["--keep", "last=1"]
@@ -103,6 +103,26 @@ def test_the_flush_of_a_large_cache_in_an_archive_fails_no_job(server, store):
         succeeds("backup", server, store, *KEEP)
         assert commands_in(succeeds("backup", "list", store)) == [command]
     assert command[-2:] == ["--db", "1"]
+
+
+def test_a_flush_in_a_damaged_archive_is_undone_from_a_later_backup(server, store):
+    with following(server.port, store):
+        for prefix in ("first", "second", "third"):
+            fill(server, named(prefix, 20))
+            archived_until(store, settle())
+        segment = max(store.glob("*/stream/0/0*"))
+        succeeds("backup", server, store)
+        wanted = data(server)
+        fill(server, named("last", 20))
+        archived_until(store, settle())
+        do(server, "FLUSHDB")
+        archived_until(store, settle())
+    (command,) = commands_in(tool("backup", "list", store)[1])
+    assert command[1] == str(segment.parents[2]) and "--to" in command  # while it is intact, it has more
+    segment.unlink()
+    (command,) = commands_in(tool("backup", "list", store)[1])
+    succeeds(*command)
+    assert data(server) == wanted
 
 
 def test_keys_with_a_ttl_are_no_fall_when_the_archiver_begins_a_new_backup(server, store):

@@ -191,6 +191,21 @@ def unarchived(counted: Observation, archived: Sequence[Observation]) -> Iterato
         yield replace(counted, may_be_archived=bool(archived))
 
 
+def with_last_state(states: Sequence[State], flush: Observation) -> Observation:
+    """An archive may be unable to restore the time just before its flush. Another backup may then have later writes."""
+    later = [
+        each
+        for each in states
+        if each.window is None
+        and not each.backup.stale
+        and flush.after_ms < each.backup.begun_ms <= each.backup.ended_ms < flush.until_ms
+    ]
+    if not later:
+        return flush
+    state = last_state_before(states, later[-1], flush.until_ms)
+    return replace(flush, backup=state.backup, window=state.archive, to_ms=state.at_ms if state.window else 0)
+
+
 def observations(
     store: Store, states: Sequence[State], census: Census, key: bytes | None
 ) -> list[Observation]:
@@ -200,4 +215,5 @@ def observations(
         if end.window:
             archived += archived_flushes(store, end.backup, end.window)
             archived += unmarked_flushes(store, end.backup, end.window, key)
-    return sorted([*archived, *counted_events(states, census, archived)], key=lambda each: each.until_ms)
+    flushes = [with_last_state(states, each) for each in archived]
+    return sorted([*flushes, *counted_events(states, census, archived)], key=lambda each: each.until_ms)
