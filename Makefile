@@ -258,6 +258,7 @@ lower-bounds: $(STAMPS)/venv
 test-interpreted: setup
 	@for tier in $(call given,TIER,quick full timing); do tools/without-peers $(MAKE) test TIER=$$tier MODE=interpreted SIZE=$(or $(SIZE),full); done
 
+# With any TIER, as by default, it runs all tiers, and the timing tier last and alone.
 asan: JOBS = $(if $(filter file,$(origin TESTS)),6,0)
 asan: $(STAMPS)/libraries $(STAMPS)/test-tools
 	@export PYTHON=$(BIN)/python $(TEST_SEED); status=0; \

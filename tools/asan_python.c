@@ -9,6 +9,8 @@ const char *__asan_default_options(void)
 {
     return "detect_leaks=0"            /* CPython does not free everything at its exit */
            ":verify_asan_link_order=0" /* tests preload a library that sets the clock */
+           /* greenlet copies the C stack, so local variables and their red zones must be elsewhere */
+           ":detect_stack_use_after_return=1"
            ":allocator_may_return_null=1:malloc_context_size=5:log_path='" REPORTS "'";
 }
 

@@ -46,17 +46,13 @@ LARGEST = (
     "tests/conformance",
     "tests",
 )
+DIRECTORY_SLICES = [
+    " ".join([f"TESTS={path} SEED={{seed}}", *(f"--ignore={done}" for done in LARGEST[:number])])
+    for number, path in enumerate(LARGEST)
+]
 TIER_SLICES = [
     "TIER=quick SEED={seed}",
-    *[
-        " ".join(
-            [
-                f"TIER=full JOBS=8 TESTS={path} SEED={{seed}}",
-                *(f"--ignore={done}" for done in LARGEST[:number]),
-            ]
-        )
-        for number, path in enumerate(LARGEST)
-    ],
+    *[f"TIER=full JOBS=8 {each}" for each in DIRECTORY_SLICES],
     "TIER=timing SEED={seed}",
 ]
 TOPOLOGIES = ("one-shard", "resharding", "sentinel", "redis-sentinel", "group")
@@ -508,9 +504,9 @@ SUITES: Final = {
         "The tests pass under AddressSanitizer",
         only("make asan"),
         small=[],
-        full=["SIZE=small SEED={seed}"],
+        full=[f"TIER=all JOBS=6 SIZE=small {each}" for each in DIRECTORY_SLICES],
         size="the tests that need no peer, with the cases that CI runs",
-        minutes=60,
+        minutes=30,
     ),
     "compression": Campaign(
         "Nothing changes when every value is compressed",

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from support.sanitizer import SANITIZED
 from support.servers import wait_until
 from support.systems.cluster_load import tag_of
 from support.systems.clusters import ClusterOfProcesses
@@ -127,7 +128,8 @@ def test_a_large_value_moves_without_a_copy_and_other_writes_follow_it(cluster, 
             count += not reply.is_error
             jobs = source.call("CLUSTER", "GETSLOTMIGRATIONS").raw
             assert b"failed" not in jobs, jobs
-        assert status_bytes(node, "VmHWM") - before < MEGABYTES << 19
+        if not SANITIZED:  # the sanitizer keeps freed memory
+            assert status_bytes(node, "VmHWM") - before < MEGABYTES << 19
         wait_until(lambda: not target.call("EXISTS", key).is_error)
         assert target.call("DEBUG", "DIGEST-VALUE", key).raw == digest
         assert target.call("XPENDING", key, "g").raw == pending

@@ -12,6 +12,7 @@ import pytest
 
 from gossamer.cli.main import main
 from replication.peers import start
+from support.sanitizer import SANITIZED
 from support.servers import free_port, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.wire import connect, encode
@@ -116,7 +117,7 @@ def test_one_full_sync_is_enough_for_a_snapshot_of_half_a_minute(stack, kind, di
     replica.value("REPLICAOF", "127.0.0.1", primary.port)
     primary.wait_for_log("Starting BGSAVE for SYNC")
     write(primary, 400, 0.03)
-    assert primary.resident_bytes() - resident < 250 * MB
+    assert SANITIZED or primary.resident_bytes() - resident < 250 * MB  # the sanitizer keeps freed memory
     assert_same_data(replica.value, primary)
     assert primary.info()["sync_full"] == "1"
     wait_until(lambda: not backlog_files(primary))

@@ -99,10 +99,8 @@ def test_scripts_leave_no_signal_handler():
 
 @pytest.mark.processes
 @pytest.mark.parametrize("early", [False, True])
-def test_gevent_may_patch_at_any_time(early, monkeypatch):
+def test_gevent_may_patch_at_any_time(early):
     pytest.importorskip("gevent")
-    # greenlet copies the C stack. This makes AddressSanitizer keep local variables and their red zones elsewhere.
-    monkeypatch.setenv("ASAN_OPTIONS", "detect_stack_use_after_return=1")
     run_alone(f"""if True:
         import gevent, gevent.monkey
         if {early}: gevent.monkey.patch_all()
