@@ -90,6 +90,13 @@ def test_a_frozen_clock_keeps_a_key_at_its_exact_expire_time() -> None:
     assert seen == history_under_freezegun(pytest.importorskip("fakeredis"))
 
 
+def test_a_frozen_clock_stands_still_during_a_slow_pipeline() -> None:
+    pipeline = fakeredis.FakeRedis().pipeline(transaction=False)
+    with frozen_in_2012():
+        pipeline.set("k", "v", px=1).eval("for i = 1, 1e7 do end", 0).pttl("k").get("k")
+        assert pipeline.execute()[2:] == [1, b"v"]
+
+
 def test_a_clock_that_is_frozen_at_the_present_is_followed() -> None:
     client = fakeredis.FakeRedis()
     client.ping()

@@ -59,7 +59,12 @@ class TestClock(Clock):
 
     def now_us(self) -> i64:
         stopped_at_us = self.stopped_at_us
-        return self.system.now_us() + self.shifted_us if stopped_at_us is None else stopped_at_us
+        if stopped_at_us is not None:
+            return stopped_at_us
+        now_us = self.system.now_us()
+        if self.travelled_us and (seen_us := wall_us()) is not None:
+            self.steps_us = seen_us - now_us + self.skipped_us  # the wall clock is exactly freezegun's
+        return now_us + self.shifted_us
 
     def wake_us(self) -> i64:
         if self.stopped_at_us is not None and not self.is_stepped:
@@ -71,11 +76,6 @@ class TestClock(Clock):
         self.travelled_us = travelled_us if is_followed else 0
         self.steps_us = self.system.steps_us + self.travelled_us + self.skipped_us
         return now_us + self.shifted_us if self.stopped_at_us is None else self.stopped_at_us
-
-    def unix_us(self) -> i64:
-        if self.travelled_us and self.stopped_at_us is None and (seen_us := wall_us()) is not None:
-            return seen_us + self.shifted_us + self.skipped_us  # exactly freezegun's time
-        return self.now_us() + self.steps_us
 
     def goal_us(self) -> i64:
         """The time that a stepped clock has to catch up with."""
