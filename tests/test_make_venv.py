@@ -19,5 +19,5 @@ def test_a_version_manager_need_not_have_the_version_of_the_clone(tmp_path):
         (shims / name).chmod(0o755)
     environment = {"PATH": f"{shims}:/usr/bin:/bin"}
     subprocess.run([ROOT / "tools/make-venv", tmp_path / "venv"], cwd=ROOT, env=environment, check=True)
-    command = [tmp_path / "venv/bin/python", "-c", "import sys; print(sys.version)"]
-    assert subprocess.check_output(command, text=True).strip() == sys.version
+    command = [tmp_path / "venv/bin/python", "-c", "import sys; print(sys.base_prefix)"]
+    assert subprocess.check_output(command, text=True).strip() == sys.base_prefix

@@ -44,6 +44,9 @@ LARGEST = (
     "tests/ops",
     "tests/replication",
     "tests/conformance",
+    "tests/cluster",
+    "tests/server",
+    "tests/testing",
     "tests",
 )
 DIRECTORY_SLICES = [
@@ -504,7 +507,7 @@ SUITES: Final = {
         "The tests pass under AddressSanitizer",
         only("make asan"),
         small=[],
-        full=[f"TIER=all JOBS=6 SIZE=small {each}" for each in DIRECTORY_SLICES],
+        full=[f"TIER=all JOBS=3 SIZE=small {each}" for each in DIRECTORY_SLICES],
         size="the tests that need no peer, with the cases that CI runs",
         minutes=30,
     ),

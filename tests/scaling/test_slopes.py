@@ -15,6 +15,7 @@ from gossamer.server.network.connection import adopt
 from scaling.rounds import ROUNDS, Round
 from scaling.snapshot_rounds import resident_sizes
 from support.in_process.engines import new_engine
+from support.sanitizer import SANITIZED
 from support.wire import WireClient
 
 WARM, COUNTED = 60, 60
@@ -73,7 +74,7 @@ def test_creating_and_deleting_leaks_nothing(loop: Loop, one_round: Round) -> No
 
 
 @pytest.mark.processes
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.skipif(sys.platform != "linux" or SANITIZED, reason="measures Linux and its allocator")
 def test_saves_rewrites_full_syncs_and_slot_exports_leave_resident_memory_level() -> None:
     for name, sizes in resident_sizes(3, 32).items():
         assert min(sizes[1] - sizes[0], sizes[2] - sizes[1]) < 1 << 20, (name, sizes)

@@ -17,6 +17,7 @@ from gossamer.server.network.io_threads import CALLS_MAX, LEAST_CALLS
 from gossamer.system.control_groups import cpu_quota_cores
 from gossamer.system.resources import usable_cores
 from support.network.certificates import make_certificates
+from support.sanitizer import SANITIZED
 from support.servers import EVERY_BATCH_SHARED, free_port, start_gossamer, wait_until
 from support.systems.groups import GroupOfProcesses
 from support.wire import encode, is_readable
@@ -350,6 +351,7 @@ def test_the_threads_follow_the_affinity_mask(stack):
         assert f"main thread: {count} of 128" in server.log_tail()
 
 
+@pytest.mark.skipif(SANITIZED, reason="limits the address space, and AddressSanitizer then aborts")
 def test_a_thread_that_cannot_start_is_logged_and_the_others_serve(stack):
     server = stack.enter_context(start_gossamer("valkey:9.1", *EVERY_BATCH_SHARED))
     clients = connect(stack, server)
