@@ -32,7 +32,8 @@ SEED :=
 MINUTES :=
 ARGS ?=
 TEST_SIZE = --size $(or $(SIZE),small)
-TEST_SEED = $(addsuffix =$(or $(SEED),$(GOSSAMER_TEST_SEED),0),GOSSAMER_TEST_SEED PYTHONHASHSEED)
+# The simulators' recorded histories replay only with the hash seed that their campaigns use.
+TEST_SEED = GOSSAMER_TEST_SEED=$(or $(SEED),$(GOSSAMER_TEST_SEED),0) PYTHONHASHSEED=0
 # Lints and formats the JavaScript (biome.json).
 biome = $(if $(CI)$(shell command -v npx),npx --yes @biomejs/biome@2.6.13 $(1),@echo "gossamer: skipping the JavaScript, which needs npm")
 
