@@ -15,7 +15,6 @@ from gossamer.ops.common.targets import Access, Address, Target, split_url
 from gossamer.ops.shell.connection import whole_scalar
 from gossamer.ops.shell.shell import leading_number
 from gossamer.resp.reply_reader import ReplyReader
-from support.sanitizer import SANITIZED
 from support.servers import ServerProcess, server_environment
 
 # Each module costs about a fiftieth of Python's start; `re`, `typing` or `socket` each cost most of it.
@@ -70,7 +69,7 @@ def test_a_health_check_imports_only_these_modules(server, line, variable, outpu
     *printed, modules = done.stdout.splitlines()
     assert ("".join(printed), done.returncode) == (output, status), done.stderr
     assert "gossamer.cli.shell" in modules.split()
-    if sys.platform == "linux" and not SANITIZED:  # that build is not beside librt, so it loads the probe
+    if sys.platform == "linux":
         assert set(modules.split()) - set(MODULES) == set()
 
 
