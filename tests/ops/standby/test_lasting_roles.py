@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from gossamer.ops.common.targets import parse_target
-from gossamer.ops.standby.pair import open_site
+from gossamer.ops.standby import switchover
+from gossamer.ops.standby.pair import disconnect_clients, open_site
 from gossamer.ops.standby.records import ANCHOR, record_key
 from gossamer.ops.standby.site import Superseded
 from gossamer.ops.standby.switchover import Switchover
@@ -287,3 +288,23 @@ def test_a_late_heartbeat_leaves_no_user_on_the_opened_site(tmp_path, monkeypatc
     with paired(REDIS, tmp_path) as (a, b):
         done("switchover", a, b)
         assert do(b, "ACL USERS") == [b"default", b"gossamer-standby-role"]
+
+
+def test_a_repeated_switchover_closes_the_clients_although_run_takes_the_standby_meanwhile(
+    tmp_path, monkeypatch
+):
+    def after_a_claim(old):
+        monkeypatch.setattr(switchover, "disconnect_clients", disconnect_clients)
+        follow(b, a)
+        return disconnect_clients(old)
+
+    with paired(REDIS, tmp_path) as (a, b):
+        done("switchover", a, b)
+        monkeypatch.setattr(switchover, "RETRY_S", 0.0)
+        monkeypatch.setattr(switchover, "disconnect_clients", after_a_claim)
+        with a.client() as client:
+            client.call("PING")
+            assert "closed the clients' connections" in succeeds("standby", "switchover", a, b, "--to", b)
+            with pytest.raises(ConnectionError):
+                client.call("PING")
+        assert accepts_writes(b) and not accepts_writes(a)

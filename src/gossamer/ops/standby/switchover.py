@@ -106,12 +106,18 @@ def switch_over(
     """Raises one of FAILURES, Waiting or Superseded. `wanted` is the site that is to be active, if that was named."""
     pair, is_decided = checked_roles(first, second)
     was_interrupted = pair.is_switching() or is_decided
+    closed: list[str] = []
     for attempts_left in reversed(range(ATTEMPTS)):
         try:
             if pair.is_switching() or is_decided:
                 end_switchover(pair, print_line)
+            elif not was_interrupted and pair.active is wanted and pair.standby.known_state.generation > 1:
+                check_change(f"close the connections of the clients of {pair.standby}")
+                closed = disconnect_clients(pair.standby) or [
+                    f"closed the clients' connections to {pair.standby}"
+                ]
             break
-        except Superseded:  # `run` is doing the same
+        except Superseded:  # `run` is doing the same, or has begun the opposite copy
             if not attempts_left:
                 raise
             runtime.sleep(RETRY_S)
@@ -120,12 +126,8 @@ def switch_over(
             pair = checked_roles(first, second)[0]
     if pair.active is wanted or (is_decided and wanted is None):
         print_line(f"{pair.active} is active")
-        if not was_interrupted and pair.standby.known_state.generation > 1:
-            check_change(f"close the connections of the clients of {pair.standby}")
-            for line in disconnect_clients(pair.standby) or [
-                f"closed the clients' connections to {pair.standby}"
-            ]:
-                print_line(line)
+        for line in closed:
+            print_line(line)
         return outcome(pair)
     if not StoredProgress.of(pair.standby).was_complete:
         raise PairError(f"the first copy into {pair.standby} has not ended; see `gossamer standby status`")
