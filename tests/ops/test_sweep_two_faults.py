@@ -125,6 +125,12 @@ def test_a_repeated_copy_into_a_restarted_target_does_not_blame_the_source():
     assert "the target has restarted since the interrupted copy" in result.transcript
 
 
+def test_the_agents_advice_repairs_a_replaced_primary_that_restarts_twice_from_its_old_snapshot():
+    faults = "kill:a0@a0 after CLUSTER MIGRATESLOTS#1", "kill:a0@iteration#38"
+    result = check("join-in", *faults, seed=307701241)
+    assert "which nobody moves to it" in result.transcript and statuses(result, "cluster join")[-1] == 0
+
+
 def test_the_agent_adds_the_node_that_it_has_left_out_once_dns_is_corrected():
     result = check("join-departure", "lose-reply@a0 CLUSTER MEET#1", "departure:a2@a0 after CLUSTER MEET#1")
     assert "it is not added while DNS also lists another cluster" in result.transcript

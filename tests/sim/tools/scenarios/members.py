@@ -322,8 +322,17 @@ class JoinOut(Job):
     shards, replicas, options = 2, 1, ""
 
     def advice_in(self, run):
-        """`forget` is for a node that never returns, and FLUSHALL for one whose snapshot is known to be old."""
-        is_warned = any("files may be from before the move" in each.text for each in self.world.runs)
+        """`forget` is for a node that never returns, and FLUSHALL for one whose snapshot is known to be old.
+
+        That is known after a warning, or if the node was down when it lost its slots: no tool could save it then.
+        """
+        signs = ["files may be from before the move"]
+        signs += [
+            f"{server} has slots and does not answer"
+            for server in self.cluster.servers
+            if f"{server} has keys of slots" in run.text
+        ]
+        is_warned = any(sign in each.text for each in self.world.runs for sign in signs)
         if "FLUSHALL" in run.text and not is_warned:
             return []
         return [words for words in super().advice_in(run) if "forget" not in words]
