@@ -225,3 +225,36 @@ def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_
 )
 def test_a_history_that_the_simulator_once_misjudged_breaks_no_rule(name, first, second, seed):
     check(name, first, second, seed=seed)
+
+
+def test_a_standby_keeps_the_writes_after_its_checkpoint_that_its_source_has_lost_in_a_restart():
+    result = check("standby-clusters", "flush:ba0@ba0 standby#1", "crash:aa0@iteration#114", seed=307900769)
+    assert "it restarted without the last" in result.transcript
+    assert statuses(result, "standby switchover")[0] == 1
+
+
+def test_a_resumed_failover_attaches_a_replica_although_both_it_and_the_new_primary_have_restarted():
+    result = check("failover-marked", "restart:s2@s2 REPLICAOF#1", "restart:s1@request#1", seed=307901031)
+    assert "127.0.0.1:7002 follows it" in result.transcript
+
+
+def test_a_clean_restart_of_a_target_does_not_hide_the_keys_that_its_earlier_crash_has_lost():
+    faults = "kill:b0@b0 CLUSTER SETSLOT NODE#1", "restart:b0@request#1"
+    result = check("reshard-no-replicas", *faults, seed=307901592)
+    assert "[ERR] 127.0.0.1:7001 has restarted during the move" in result.transcript
+
+
+def test_a_target_that_crashes_just_after_its_last_check_gets_a_warning():
+    faults = "isolate:b0@a0 CLUSTER SETSLOT MIGRATING#1", "crash:b0@iteration#14"
+    result = check("join-no-replicas", *faults, seed=307901046)
+    assert "UNDECIDABLE" in result.transcript and statuses(result, "cluster join") == [0]
+
+
+def test_a_forced_failover_ends_although_its_successor_crashes_twice():
+    result = check("failover-force", "crash:s2@s2 CONFIG REWRITE#1", "crash:s2@request#7", seed=307901182)
+    assert statuses(result, "failover")[-1] == 0
+
+
+def test_the_target_keeps_its_keys_if_the_source_of_an_import_crashes_afterwards():
+    result = check("import", "lag:s1@a0 BGSAVE#1", "kill:s0@iteration#557", seed=307900788)
+    assert statuses(result, "cluster import") == [0]

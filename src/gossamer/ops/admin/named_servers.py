@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 
 from gossamer.ops.common.client import Refused, Unreachable
@@ -21,11 +21,11 @@ def add_named(
     access: Access,
     opened: OpenSystem,
     addresses: Iterable[Address],
-    run_ids: Collection[str] = (),
+    was_related: Callable[[ReplicationStatus], bool] = lambda _: False,
 ) -> list[Address]:
     """Add those that replication connects with the system, now or in its history. Returns those that do not answer.
 
-    `run_ids` are processes that an earlier run has found in one system.
+    `was_related` recognizes the servers that an earlier run has found in one system.
     """
     silent = []
     for address in dict.fromkeys(addresses):
@@ -39,7 +39,7 @@ def add_named(
                 with ExitStack() as unless_added:
                     connection = unless_added.enter_context(connect(address, access))
                     status = status_of(connection)
-                    if is_missing(address, status, known, run_ids):
+                    if is_missing(address, status, known, was_related):
                         role = (
                             "primary" if status.is_primary and not status.quorum.is_unavailable else "replica"
                         )
@@ -57,7 +57,7 @@ def is_missing(
     address: Address,
     status: ReplicationStatus,
     known: dict[Address, ReplicationStatus],
-    run_ids: Collection[str],
+    was_related: Callable[[ReplicationStatus], bool],
 ) -> bool:
     if (status.info.run_id or not status.is_link_down) and any(
         each.info.run_id == status.info.run_id for each in known.values()
@@ -68,6 +68,6 @@ def is_missing(
         or follows(status, other.primary)
         or follows(other, address)
         or status.history_ids & other.history_ids
-        or (status.info.run_id in run_ids and other.info.run_id in run_ids)
+        or (was_related(status) and was_related(other))
         for at, other in known.items()
     )

@@ -274,6 +274,10 @@ class MoveJob:
         for member in filter(baseline.has_reloaded, view.primaries()):
             run_id = run_id_of(member)
             baseline.found_migrating.setdefault(run_id, sorted(member.me.migrating))
+            if (earlier := baseline.restarts.get(shutdown_run_id(member))) and earlier[0]:
+                baseline.restarts.setdefault(
+                    run_id, earlier
+                )  # a clean restart does not undo a crash before it
             is_old, exposed = baseline.restarts.get(run_id) or (
                 has_old_keys(view, member, baseline, slots),
                 sorted(member.slots().union(member.me.importing) & slots),

@@ -336,11 +336,15 @@ class SourceShards:
 
         Without `sent`, the interrupted copy may have applied any write that the source has made so far.
         """
+
+        def end_of(stream: Stream) -> Position:
+            return max(stream.position, (sent or {}).get(stream.origin, stream.position), key=offset_of)
+
         left = list(streams)
         for shard in self.match(refreshes=False)[0]:
             history = stream_status(self.infos[shard.primary.address]).info.history()
             for stream in left:
-                end = max(stream.position, (sent or {}).get(stream.origin, stream.position), key=offset_of)
+                end = end_of(stream)
                 if relation(history, Copy(0, end.replication_id, end.offset)) == CONTINUES:
                     copy = ShardCopy(self.job, self.applier, shard, stream.is_defining)
                     now = Position(history.replication_id, history.offset)
@@ -351,6 +355,8 @@ class SourceShards:
             else:
                 if ranges_of(shard):
                     self.applier.request_repair(f"{shard.primary.address} does not continue the checkpoint")
+        for end in map(end_of, left):  # the source may continue the checkpoint, but lack later writes
+            self.guard.extend(Copy(0, end.replication_id, end.offset))
         if left:
             self.applier.request_repair(STREAM_ENDED)
         self.applier.are_definitions_shared = has_shared_definitions(self.reading)

@@ -119,6 +119,12 @@ class SourceGuard:
     def clear(self) -> None:
         self.dropped, self.accepted = [], (0, set())
 
+    def extend(self, reached: Copy) -> None:
+        """The target may have the writes up to this position, which is beyond the recorded one."""
+        for each in self.dropped:
+            if each.history.replication_id == reached.replication_id and each.history.offset < reached.offset:
+                each.history, self.accepted = reached, (0, set())
+
     def check(self, running: Sequence[ShardPosition] = ()) -> None:
         """Raise DataError unless the source may replace what the target has of the dropped shards."""
         while self.dropped:

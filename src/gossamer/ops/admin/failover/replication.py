@@ -99,8 +99,8 @@ class ReplicationPlanner:
             named.append(self.request.to)
         named += [earlier.successor, *earlier.followers] if earlier else self.silent
         named += [node.address for node, _ in opened.absent if not opened.is_unrelated(node)]
-        run_ids = earlier.run_ids if earlier else ()
-        self.silent = add_named(self.session.connect, target.access, opened, named, run_ids)
+        was_related = earlier.concerns if earlier else lambda _: False
+        self.silent = add_named(self.session.connect, target.access, opened, named, was_related)
 
     def plans_without_primary(self, opened: OpenSystem) -> Plans:
         earlier = self.earlier
