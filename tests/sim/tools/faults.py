@@ -132,6 +132,8 @@ class Injector:
             victim = self.world.servers.get(self.pending[0].victim)
             if victim and not victim.is_running and name in ("request", "iteration"):
                 return  # count again, until the victim is back
+            if name == "request" and self.scenario.excludes(self.pending[0], sock.server):
+                return
             fault = self.pending.pop(0)
             self.caused.append(fault)
             self.world.note(f"!! {fault}")

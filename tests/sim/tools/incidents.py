@@ -2,7 +2,9 @@
 
 import re
 from typing import NamedTuple
+from unittest import mock
 
+from gossamer.ops.cluster.move_job import MoveJob
 from sim.tools.systems import saved_table
 
 CRASH = "crash"  # of a server that is then the primary with what its files have
@@ -39,9 +41,26 @@ class Incidents:
             if server.is_running:
                 self.after_iteration(server, ())
         self.world.after_iteration.append(self.after_iteration)
+        self.noticeable = 0  # how many incidents precede a tool's last request
+        record_method = MoveJob.record_method
+
+        def record_and_begin(job):
+            record_method(job)
+            self.begin_transfer()
+
+        self.world.enter_context(mock.patch.object(MoveJob, "record_method", record_and_begin))
+
+    def begin_transfer(self):
+        """A tool's journal announces it first. No tool can notice a failure between its last check and that."""
+        if not self.has_begun_transfer:
+            for index in range(self.noticeable, len(self.all)):
+                self.all[index] = self.all[index]._replace(follows_transfer=True)
+        self.has_begun_transfer = True
 
     def before_request(self, sock, data):
-        self.has_begun_transfer |= bool(TRANSFER.search(data))
+        if TRANSFER.search(data):
+            self.begin_transfer()
+        self.noticeable = len(self.all)
 
     def after_request(self, sock, data):
         if TRANSFER.search(data):

@@ -61,6 +61,10 @@ class Scenario:
         kinds = [kind for kind in cls.server_faults if kind in ITERATION_FAULTS and name in cls.victims]
         return [Fault(kind, name, step) for kind in kinds]
 
+    def excludes(self, fault, server):
+        """Whether a second fault must not come while a request is on its way to that server."""
+        return False
+
     def step_in(self, data):
         """The name of the step that a tool's requests are; empty if they change nothing."""
         return change_in(data)

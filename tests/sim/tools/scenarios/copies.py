@@ -229,7 +229,14 @@ class Import(Copying):
         source = self.source.primary() or self.source.servers[0]
         return f"cluster import {self.target} --from {source} --from-pass {self.world.password} --yes {self.options}"
 
+    def operate(self):
+        super().operate()
+        self.crash_count = len(self.injector.crashed)
+
     def unmet_goal(self):
+        """A source that crashes after the import loads its snapshot, with the keys that the import has deleted."""
+        if set(self.injector.crashed[self.crash_count :]) & set(self.source.servers):
+            return ""
         return f"the source has {count} keys" if (count := self.source.call("DBSIZE")) else ""
 
 

@@ -194,6 +194,7 @@ class ForcedFailover(PlannedFailover):
     # The new primary has restarted from its snapshot and accepted writes, so each copy has some that the other lacks.
     admits = (DIVERGED_PRIMARY,)
     victims = ("s1", "s2")
+    rounds_of_advice = 4  # each crash takes two: to be asked for the marked replica, and to name it
 
     def build(self):
         super().build()

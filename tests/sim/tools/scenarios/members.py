@@ -453,6 +453,9 @@ class Departure:
         """No tool can check a request that is on its way to that node."""
         return [] if step.startswith("a2") else super().faults_at(step)
 
+    def excludes(self, fault, server):
+        return fault.victim == server.name == "a2"
+
     def build(self):
         super().build()
         self.other = self.add_bystander(Cluster(self.world, [SLOT_COUNT], 0, "other-"))
