@@ -27,7 +27,12 @@ end
 if ENV["CLIENT"] == "Sidekiq"
   class Push
     include Sidekiq::Worker
-    def perform(number) = Sidekiq.redis { |redis| redis.rpush(KEY, number) }
+    def perform(number)
+      Sidekiq.redis { |redis| redis.rpush(KEY, number) }
+    rescue Redis::BaseConnectionError # Sidekiq would drop the job, because it cannot store its retry either
+      sleep 0.1
+      retry
+    end
   end
 
   Sidekiq.logger = Sidekiq::Logger.new($stderr)
