@@ -258,3 +258,13 @@ def test_a_forced_failover_ends_although_its_successor_crashes_twice():
 def test_the_target_keeps_its_keys_if_the_source_of_an_import_crashes_afterwards():
     result = check("import", "lag:s1@a0 BGSAVE#1", "kill:s0@iteration#557", seed=307900788)
     assert statuses(result, "cluster import") == [0]
+
+
+def test_a_forced_failover_is_repeated_if_no_replica_has_answered_at_first():
+    faults = "kill:s2@s2 logs Connecting to MASTER#1", "crash:s1@iteration#1"
+    assert statuses(check("failover-marked", *faults, seed=308000363), "failover")[-1] == 0
+
+
+def test_a_node_is_removed_although_its_primary_restarts_while_the_other_replica_is_cut_off():
+    result = check("del-node", "crash:a0@a0 after CLUSTER FORGET#1", "isolate:a2@request#2", seed=308000523)
+    assert statuses(result, "cluster del-node") == [1, 0]

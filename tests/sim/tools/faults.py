@@ -18,6 +18,7 @@ from typing import NamedTuple
 from gossamer.ops.common.read_commands import ANY_ARGUMENTS, command_name, is_read, requests_in
 from sim.tools.incidents import CRASH, RESTART, Incidents
 from sim.tools.model import REPLICATED, SAVED
+from sim.tools.systems import saved_table
 from sim.tools.world import CONFIG_FILE
 
 TOOL_FAULTS = ("kill-tool", "kill-tool-after", "freeze-tool", "lose-reply", "cut-tool")
@@ -170,6 +171,7 @@ class Injector:
         So does a restarted replica that Sentinels promote because they reach no other.
         """
         others = self.incidents.shard_of(server) - {server}
+        others = [each for each in others if len(saved_table(each)) != 1]  # not one that has left the cluster
         if others and server not in self.incidents.replicas:
             if server.is_isolated or all(each.is_frozen or each.is_isolated for each in others):
                 self.endanger(server, SAVED, crashed_s)

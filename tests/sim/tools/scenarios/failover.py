@@ -222,10 +222,10 @@ class FailoverToMarked(ForcedFailover):
         self.successor.start()
         self.system.servers.remove(self.old)
         self.system.replicas, self.successor = 1, self.marked
-        self.named = None
+        self.named = []
 
     def operate(self):
-        if self.named is None:
+        if not self.named:
             self.last = self.world.run(super().task_words())
             self.named = next(iter(self.advice_in(self.last)), [])
         if self.named:
