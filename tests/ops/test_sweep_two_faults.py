@@ -268,3 +268,25 @@ def test_a_forced_failover_is_repeated_if_no_replica_has_answered_at_first():
 def test_a_node_is_removed_although_its_primary_restarts_while_the_other_replica_is_cut_off():
     result = check("del-node", "crash:a0@a0 after CLUSTER FORGET#1", "isolate:a2@request#2", seed=308000523)
     assert statuses(result, "cluster del-node") == [1, 0]
+
+
+def test_a_promoted_target_that_loads_a_snapshot_from_before_its_promotion_fails_the_job():
+    result = check("fix-dead", "cut-tool@b1 BGSAVE#1", "crash:b1@iteration#28", seed=308001465)
+    assert "[ERR] 127.0.0.1:7003 has restarted during the move" in result.transcript
+
+
+def test_the_old_snapshot_of_a_source_is_recognized_once_the_target_is_back():
+    faults = "kill:b0@b0 CLUSTER SETSLOT IMPORTING#2", "crash:a0@iteration#208"
+    result = check("reshard-batches", *faults, seed=308001837)
+    assert "[ERR] 127.0.0.1:7000 has restarted from a snapshot" in result.transcript
+
+
+def test_a_switchover_succeeds_after_an_election_and_a_failover_of_the_active_site():
+    faults = "isolate:a2@a2 close#1", "failover:a2@request#1"
+    assert statuses(check("standby-sentinel-group", *faults, seed=308001014), "standby switchover") == [1, 0]
+
+
+def test_the_doctor_completes_a_fix_that_was_killed_while_it_gave_up_an_absent_primary():
+    faults = "kill:b0@a1 CLUSTER FAILOVER#1", "kill-tool@request#3"
+    result = check("doctor-no-cluster-majority", *faults, seed=308000768, way=2)
+    assert statuses(result, "cluster fix") == [137, 0]

@@ -19,6 +19,7 @@ from gossamer.ops.cluster.moved_keys import Baseline, baseline_from_journal, los
 from gossamer.ops.cluster.old_snapshots import (
     await_restarted,
     has_final_snapshot,
+    has_keys_of_others,
     has_old_history,
     has_old_keys,
     shutdown_run_id,
@@ -282,6 +283,8 @@ class MoveJob:
                 has_old_keys(view, member, baseline, slots),
                 sorted(member.slots().union(member.me.importing) & slots),
             )
+            # An earlier run may not have reached the slots' new owner.
+            is_old = is_old or has_keys_of_others(view, member, self.given_by(member))
             is_old = is_old or has_old_history(view, member, baseline)
             baseline.restarts[run_id] = is_old, exposed
             if not self.session.options.dry_run:

@@ -51,6 +51,7 @@ class Baseline:
     started_from: dict[str, str] = field(default_factory=dict)
     # By the run ID of a restarted primary: the slots that it was giving away when it was first seen.
     found_migrating: dict[str, list[int]] = field(default_factory=dict)
+    earlier_histories: dict[str, str] = field(default_factory=dict)  # by primary: its ID before a promotion
 
     def add_shard(self, view: ClusterView, primary: Member, moving: Collection[int]) -> None:
         if any(primary.node_id in shard for shard in self.shards.values()):
@@ -62,6 +63,8 @@ class Baseline:
         self.migrations[primary.node_id] = migrate_calls(primary)
         if position := position_of(primary):
             self.first_positions[primary.node_id] = position
+        if earlier := status_of(primary, "replication").promoted_from:
+            self.earlier_histories[primary.node_id] = earlier
         for member in [primary, *view.replicas_of(primary.node_id)]:
             self.run_ids[member.node_id] = run_id_of(member)
             self.writes[member.node_id] = write_calls(member, ADDS_NO_KEYS)
@@ -255,6 +258,7 @@ def baseline_from_journal(content: object) -> Baseline:
                 dict(content.get("migrations", ())),
                 dict(content.get("started_from", ())),
                 {key: list(slots) for key, slots in dict(content.get("found_migrating", ())).items()},
+                dict(content.get("earlier_histories", ())),
             )
     return Baseline()
 

@@ -74,20 +74,31 @@ def has_refused_replicas(view: ClusterView, primary: Member, baseline: Baseline)
 
 
 def predates_move(primary: Member, baseline: Baseline) -> bool:
-    """Whether its snapshot has a replication offset from before the first key moved."""
-    history, offset = baseline.first_positions.get(baseline.first_primary(primary.node_id), ("", 0))
+    """Whether its snapshot has a replication history or offset from before the first key moved."""
+    first = baseline.first_primary(primary.node_id)
+    history, offset = baseline.first_positions.get(first, ("", 0))
     loaded_history, end = end_of_previous_history(primary)
+    if loaded_history and loaded_history == baseline.earlier_histories.get(first):
+        return baseline.has_reloaded(primary)
     return loaded_history == history and end <= offset
+
+
+def has_keys_of_others(view: ClusterView, source: Member, slots: Collection[int]) -> bool:
+    """Whether it has keys of a slot that it has given away."""
+    return any(
+        source.counts(sorted(other.slots().intersection(slots).difference(other.me.migrating)))
+        for other in view.primaries()
+        if other is not source
+    )
 
 
 def has_moved_keys_again(view: ClusterView, source: Member, slots: Collection[int]) -> bool:
     """Whether it has keys that its target has too, or keys of a slot that it has given away."""
+    if has_keys_of_others(view, source, slots):
+        return True
     for other in view.primaries():
         if other is source:
             continue
-        closed = other.slots().intersection(slots).difference(other.me.migrating)
-        if source.counts(sorted(closed)):
-            return True
         for slot in source.counts(sorted(other.counts(sorted(source.me.migrating)))):
             if not set(other.keys_in_slot(slot, COMPARED_KEYS)).isdisjoint(
                 source.keys_in_slot(slot, COMPARED_KEYS)

@@ -17,7 +17,7 @@ from sim.simulation import edit
 from sim.tools import sites
 from sim.tools.faults import RESTART_S, Fault, change_in, is_request
 from sim.tools.histories import Case
-from sim.tools.incidents import HANDOVER
+from sim.tools.incidents import HANDOVER, TAKEOVER
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
 from sim.tools.sites import Applications, accepts_writes, name_of
@@ -360,10 +360,10 @@ class Sites(Scenario):
                 self.world.violate("unsafe advice", f"{run.words[1]} advises {found[0]}")
 
     def new_histories(self, server):
-        """Each clean restart of a server begins one, and so does each planned failover of its shard."""
+        """Each clean restart of a server begins one, and so does each failover of its shard."""
         incidents = self.injector.incidents.all
         return self.restarts[server] + sum(
-            each.kind == HANDOVER and server in each.shard for each in incidents
+            each.kind in (HANDOVER, TAKEOVER) and server in each.shard for each in incidents
         )
 
     def check_alarms(self):

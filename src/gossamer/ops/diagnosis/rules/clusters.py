@@ -13,7 +13,7 @@ from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AssignSlots, Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
-from gossamer.ops.diagnosis.recovery.role_steps import save_steps
+from gossamer.ops.diagnosis.recovery.role_steps import save_steps, start_step
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import (
     forget_ghosts_steps,
@@ -105,6 +105,13 @@ def keeps_meeting(system: SystemWindow, address: str) -> bool:
     return bool(earlier) and all(view.is_meeting for view in (*earlier, system.cluster_views[address]))
 
 
+def absent_owners(system: SystemWindow) -> list[NodeSample]:
+    """The silent nodes that own slots in some views, while the reference view has no owner for them."""
+    disputed = [each for view in system.cluster_views.values() for each in view.disputed]
+    owners = {owner for _, _, owner, reference in disputed if not reference}
+    return [node for node in system.nodes.values() if node.address in owners and not node.fields]
+
+
 def unassigned_slots_finding(system: SystemWindow) -> Finding:
     """`cluster fix` gives the slots to these nodes, so they must be a whole cluster, and no part of another."""
     why = "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well."
@@ -124,6 +131,17 @@ def unassigned_slots_finding(system: SystemWindow) -> Finding:
     elif any(view.is_meeting for view in system.cluster_views.values()):
         why += " A CLUSTER MEET is under way, and the new node may have them."
         step = Step("Run the doctor again once that has ended", RunDoctor())
+    elif owners := absent_owners(system):  # `cluster fix` alone would refuse
+        addresses = tuple(each.address for each in owners)
+        why += f" Some nodes still have {listed(addresses)} as their owner."
+        give_up = Step(
+            "Give the slots of all absent primaries to other nodes",
+            tool_command("cluster fix", seed, "--fix-with-unreachable-primaries"),
+            f"all keys of {listed(addresses)}",
+            is_alternative=True,
+            condition=Condition("data-gone", "If it is gone for good", addresses),
+        )
+        return uncovered_finding(system, why, [*map(start_step, owners), give_up])
     else:
         step = Step(
             "Assign the slots",
