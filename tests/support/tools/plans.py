@@ -16,6 +16,7 @@ DEFAULT_SAVES = ["--save", "3600 1 300 100 60 10000"]
 # The tasks that change nothing. No test's Sentinel has an option that it does not report.
 ONLY_LOOKING = (
     "check-address",
+    "check-host",  # on a busy machine, any server may answer late
     "correct-name",
     "read-log",
     "read-manual",
