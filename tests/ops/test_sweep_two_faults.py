@@ -217,6 +217,7 @@ def test_the_doctor_restarts_a_survivor_before_it_forces_a_quorum_and_names_the_
             "failover:c0@iteration#181",
             360,
         ),
+        ("join-departure", "lose-reply@a1 CLUSTER MEET#1", "departure:a2@request#2", 307901356),
         ("standby-copying-replicas", "failover:aa1@bb0 checkpoint#1", "failover:aa0@request#10", 307801747),
         ("standby-outages", "forget:b0@b0 later-silent#1", "flush:b0@iteration#8", 447),
         ("standby-run", "fill:b0@b0 mark#1", "freeze:a0@iteration#769", 674),

@@ -228,6 +228,23 @@ def test_it_warns_if_it_may_not_remove_a_temporary_priority_from_the_file():
 
 
 @pytest.mark.slow
+def test_the_doctor_first_starts_an_absent_owner_whose_slots_only_some_nodes_have_given_up():
+    with KitWorld() as world:
+        cluster = cluster_of(world, "a0 a1, b0", (16382, 2))
+        primary, _, owner = cluster.servers
+        owner.kill()
+        world.sleep(2 * world.failure_s)
+        assert primary.value("CLUSTER", "DELSLOTS", 16382, 16383) == b"OK"  # the first step of `cluster fix`
+        (plan,) = world.run(f"doctor {primary} --json").json()["plans"]
+        start = next(step for step in plan["steps"] if step["text"] == f"Start {owner}")
+        (giving_up,) = [step for step in plan["steps"] if "cluster fix" in step["command"]]
+        assert not start["is_alternative"] and giving_up["is_alternative"]
+        assert "any other absent primary" in giving_up["loses"]
+        owner.start()
+        cluster.wait_until_ok()
+
+
+@pytest.mark.slow
 def test_the_doctor_examines_every_named_replica_and_passes_over_a_marked_one():
     with KitWorld() as world:
         primary, marked, other = Replicated(world, 2).servers

@@ -275,16 +275,17 @@ class MoveJob:
         for member in filter(baseline.has_reloaded, view.primaries()):
             run_id = run_id_of(member)
             baseline.found_migrating.setdefault(run_id, sorted(member.me.migrating))
+            # A clean restart does not undo a crash before it.
             if (earlier := baseline.restarts.get(shutdown_run_id(member))) and earlier[0]:
-                baseline.restarts.setdefault(
-                    run_id, earlier
-                )  # a clean restart does not undo a crash before it
-            is_old, exposed = baseline.restarts.get(run_id) or (
-                has_old_keys(view, member, baseline, slots),
-                sorted(member.slots().union(member.me.importing) & slots),
-            )
-            # An earlier run may not have reached the slots' new owner.
-            is_old = is_old or has_keys_of_others(view, member, self.given_by(member))
+                baseline.restarts.setdefault(run_id, earlier)
+            if run_id in baseline.restarts:
+                is_old, exposed = baseline.restarts[run_id]
+                # The run that first saw this process may not have reached the slots' new owner.
+                if not is_old and not baseline.has_continued(view, member):
+                    is_old = has_keys_of_others(view, member, self.given_by(member))
+            else:
+                is_old = has_old_keys(view, member, baseline, slots)
+                exposed = sorted(member.slots().union(member.me.importing) & slots)
             is_old = is_old or has_old_history(view, member, baseline)
             baseline.restarts[run_id] = is_old, exposed
             if not self.session.options.dry_run:

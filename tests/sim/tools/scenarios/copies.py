@@ -232,12 +232,15 @@ class Import(Copying):
     def operate(self):
         super().operate()
         self.crash_count = len(self.injector.crashed)
+        self.keys_left = self.source.call("DBSIZE") if self.last.status == 0 else None
 
     def unmet_goal(self):
         """A source that crashes after the import loads its snapshot, with the keys that the import has deleted."""
-        if set(self.injector.crashed[self.crash_count :]) & set(self.source.servers):
+        has_crashed = set(self.injector.crashed[self.crash_count :]) & set(self.source.servers)
+        count = self.keys_left if has_crashed else self.source.call("DBSIZE")
+        if has_crashed and not isinstance(count, int):  # it crashed before it could answer
             return ""
-        return f"the source has {count} keys" if (count := self.source.call("DBSIZE")) else ""
+        return f"the source has {count} keys" if count else ""
 
 
 class Follow(Copying):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.common.commands import restore_command, tool_command
+from gossamer.ops.common.commands import restore_command
 from gossamer.ops.common.errors import NO_LISTENER
 from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AwaitFailover, Condition, RunDoctor, Stop
@@ -24,6 +24,7 @@ from gossamer.ops.diagnosis.recovery.role_steps import (
     conditional_steps,
     copy_files_step,
     failed_start_steps,
+    giving_up_slots,
     no_answer_condition,
     possibly_running,
     save_steps,
@@ -241,8 +242,7 @@ def give_up_steps(
         best = successor_among(empty_replicas).best
         text, command = f"Promote the empty {best.address}", failover_command(situation, best, empty_replicas)
     elif situation.topology == "cluster" and seed and all(each.state == DEAD for each in silent):
-        text = "Give the slots of all absent primaries to other nodes"
-        command = tool_command("cluster fix", seed, "--fix-with-unreachable-primaries")
+        text, command = giving_up_slots(seed)
     else:
         return []
     subject = "it and its absent replicas are" if silent else "it is"

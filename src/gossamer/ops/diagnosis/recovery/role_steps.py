@@ -137,6 +137,12 @@ def start_step(
     return Step(text, action, loses, phase, is_alternative, condition)
 
 
+def giving_up_slots(seed: str) -> tuple[str, Command]:
+    """The instruction and the command for a cluster that goes on without the keys of its absent primaries."""
+    command = tool_command("cluster fix", seed, "--fix-with-unreachable-primaries")
+    return "Give the slots of all absent primaries to other nodes", command
+
+
 def failed_start_steps(node: NodeSample) -> list[Step]:
     """What to do if a dead primary does not come back. They follow its `start_step`, and any alternative to that."""
     if node.state != DEAD:

@@ -13,7 +13,7 @@ from gossamer.ops.diagnosis import kinds
 from gossamer.ops.diagnosis.actions import AssignSlots, Condition, RunDoctor, Task
 from gossamer.ops.diagnosis.finding import CRITICAL, NOTICE, WARNING, Finding, Kind, Place
 from gossamer.ops.diagnosis.outages import unlinked_since
-from gossamer.ops.diagnosis.recovery.role_steps import save_steps, start_step
+from gossamer.ops.diagnosis.recovery.role_steps import giving_up_slots, save_steps, start_step
 from gossamer.ops.diagnosis.rule import system_rule
 from gossamer.ops.diagnosis.rules.departed_nodes import (
     forget_ghosts_steps,
@@ -135,9 +135,8 @@ def unassigned_slots_finding(system: SystemWindow) -> Finding:
         addresses = tuple(each.address for each in owners)
         why += f" Some nodes still have {listed(addresses)} as their owner."
         give_up = Step(
-            "Give the slots of all absent primaries to other nodes",
-            tool_command("cluster fix", seed, "--fix-with-unreachable-primaries"),
-            f"all keys of {listed(addresses)}",
+            *giving_up_slots(seed),
+            f"all keys of {listed(addresses)}, and of any other absent primary",
             is_alternative=True,
             condition=Condition("data-gone", "If it is gone for good", addresses),
         )
