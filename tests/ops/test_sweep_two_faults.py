@@ -291,3 +291,10 @@ def test_the_doctor_completes_a_fix_that_was_killed_while_it_gave_up_an_absent_p
     faults = "kill:b0@a1 CLUSTER FAILOVER#1", "kill-tool@request#3"
     result = check("doctor-no-cluster-majority", *faults, seed=308000768, way=2)
     assert statuses(result, "cluster fix") == [137, 0]
+
+
+def test_a_move_fails_with_a_restore_if_a_replica_that_never_followed_its_target_replaces_it():
+    faults = "isolate:c0@a0 CLUSTER MIGRATESLOTS#1", "kill:c1@request#2"
+    result = check("rebalance-drain", *faults, seed=307701642)
+    assert "[ERR] 127.0.0.1:7004 has replaced the target" in result.transcript
+    assert "gossamer rdb split source.rdb" in result.transcript

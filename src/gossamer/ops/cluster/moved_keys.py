@@ -153,6 +153,15 @@ class Baseline:
         position = self.positions.get(self.first_primary(primary.node_id))
         return self.has_every_write(view, primary) or bool(position and has_reached(primary, *position))
 
+    def has_missed_receiver(self, primary: Member, slots: Collection[int]) -> bool:
+        """Whether these slots moved to a successor in its shard, which it did not follow before its own promotion."""
+        first_id = self.first_primary(primary.node_id)
+        others = set(self.shards.get(first_id, ())) - {first_id, primary.node_id}
+        received = (self.received.get(self.run_ids.get(each, ""), ()) for each in others)
+        if first_id not in self.first_positions or all(map(set(slots).isdisjoint, received)):
+            return False
+        return end_of_previous_history(primary)[0] == self.first_positions[first_id][0]
+
     def has_every_write(self, view: ClusterView, primary: Member) -> bool:
         """Whether it has been the shard's primary throughout, or its predecessor follows it without a full sync.
 
@@ -275,8 +284,8 @@ class Risk(NamedTuple):
 def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_key: bool) -> Iterator[Risk]:
     """After these slots have moved: how many keys a restarted or replaced target lacks.
 
-    Moved keys are lost by a return to an old snapshot, and by a failover during a key-by-key move. Key counts rule
-    that out only if no client has added keys.
+    Moved keys are lost by a return to an old snapshot, by a failover during a key-by-key move, and by the promotion
+    of a replica that never followed their target. Key counts rule that out only if no client has added keys.
     """
     for target in view.primaries():
         slots = sorted(target.slots().intersection(moved, baseline.keys))
@@ -297,6 +306,7 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
         is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
         has_reverted = baseline.has_reverted(view, target)
         can_lose = is_old or has_reverted or (is_by_key and not is_durable)
+        can_lose = can_lose or baseline.has_missed_receiver(target, slots)
         uncounted = set(slots) if can_lose and baseline.may_have_new_keys(view) else set()
         results = []
         if missing:
