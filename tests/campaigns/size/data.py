@@ -211,6 +211,7 @@ class DataSet:
         pool = Pool()
         self.gigabytes = gigabytes
         large_bytes = int(min(gigabytes, 8) * 1e9 * LARGE_SHARE)  # a string is limited to 512 MB
+        self.large_bytes = large_bytes
         count = max(
             int(gigabytes * 1e9 - large_bytes * len(LARGE_TYPES)) // BLOCK_BYTES, DISTINCT_TRANSACTIONS
         )

@@ -13,6 +13,7 @@ from typing import ClassVar, Final
 
 from campaigns.size.contents import fill, transactions_in, whole
 from campaigns.size.system import Server, System, Tool, kill_with_children
+from gossamer.ops.data.key_sizes import LARGE_BYTES
 from support.systems.groups import is_running
 
 KEY: Final = ("--key-file", "backup.key")
@@ -134,6 +135,10 @@ class Tools(System):
     def restore_archive(self) -> None:
         self.restore_from("archive", "--to", "latest")
 
+    def comparison_snapshots(self) -> int:
+        """Before a switch, large keys that keep changing are read from one snapshot: see "Large keys" in the manual."""
+        return int(self.data.large_bytes >= LARGE_BYTES)
+
     def live_copy(self) -> None:
         def start_copy() -> Tool:
             return self.start_tool("restore", self.source.address, target.address, "--follow", "--hold")
@@ -152,7 +157,8 @@ class Tools(System):
             self.wait_for_text(copy, "it is safe to switch")
             self.writer.switch_to(target.port)
             self.end_tool(copy)
-        self.expect_full_syncs(1 + failed_syncs)
+        self.expect_full_syncs(1 + failed_syncs + self.comparison_snapshots())
+        self.expect(copy.printed().count(" keys copied") == 1, "the keys were copied again")
         self.compare(whole(target))
         self.return_to_source()
 
@@ -174,7 +180,8 @@ class Tools(System):
             self.writer.switch_to(self.site.port)
             self.result.notes.append(f"reported a write pause of {report['write_pause_s']:.2f} s")
         self.wait_for_writes(self.source)
-        self.expect(self.source.full_syncs() == before, "the switchover began with a full sync")
+        wanted = before + self.comparison_snapshots()
+        self.expect(self.source.full_syncs() == wanted, "the switchover began with a full sync")
         # The new site counts one for the request that creates its backlog.
         self.expect(self.site.full_syncs() <= 1, "the opposite direction needed a full sync")
         self.expect("cmdstat_restore" not in self.source.info("commandstats"), "keys were copied back")
