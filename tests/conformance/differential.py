@@ -151,6 +151,13 @@ def prepare(target: Target, group: Group) -> None:
     target.control().pipeline(commands)
 
 
+def delete_expired(target: Target, steps: Sequence[Step]) -> None:
+    """DEBUG DIGEST includes an expired key until the expire cycle finds it, or a command looks it up."""
+    words = sorted({b"", *(word for step in steps for word in step.argv)})
+    lookups = [request for db in range(DATABASES) for request in (("SELECT", str(db)), ("EXISTS", *words))]
+    target.control().pipeline([*lookups, ("SELECT", "0")])
+
+
 def carry_out(
     target: Target, group: Group, snippets: Sequence[Snippet], protocol: int, with_digest: bool
 ) -> Outcome:
@@ -171,6 +178,7 @@ def carry_out(
         target.settle()
         content = content_of(target)
         if with_digest:
+            delete_expired(target, steps)
             content["DEBUG DIGEST"] = target.control().call("DEBUG", "DIGEST").raw
         return Outcome(steps, observed, content, target.name)
     except (OSError, EOFError) as error:

@@ -12,6 +12,7 @@ import json
 import os
 import random
 from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -230,6 +231,17 @@ def shows_the_order_of_a_set(call: tuple[bytes, ...]) -> bool:
     return call[0] in (b"sort", b"sort_ro") and {b"set", b"by", b"limit"} <= words
 
 
+@contextmanager
+def paused_cron(*targets: Target):
+    for target in targets:
+        assert target.control().call("DEBUG", "PAUSE-CRON", "1").value == b"OK"
+    try:
+        yield
+    finally:
+        for target in targets:
+            target.control().call("DEBUG", "PAUSE-CRON", "0")
+
+
 def differences(ours: Target, theirs: Target, calls: list[tuple[bytes, ...]]) -> list[str]:
     """Every call whose replies differ, reported in one line."""
     group = Group(
@@ -266,7 +278,9 @@ def test_every_edge_of_every_argument_is_answered_as_by_the_real_server(compat: 
         calls = sequence_of(random.Random(f"{name} {SEED}" if CAMPAIGN else name), name)
         calls = [call for call in calls if not is_listed_difference(call, compat)]
         tried += len(calls)
-        found = differences(ours, theirs, calls)
+        # The cron removes the idempotency IDs of old entries, at a moment that differs between the servers.
+        with paused_cron(ours, theirs) if name == "xidmprecord" else nullcontext():
+            found = differences(ours, theirs, calls)
         if found:
             story.append(f"{name}: {len(found)} of {len(calls)}\n    " + "\n    ".join(found[:4]))
     print(f"{compat}: {len(names)} commands, {tried} calls")
