@@ -8,7 +8,7 @@ import pytest
 from sim.tools import histories
 from sim.tools.histories import check
 from sim.tools.kit import KitWorld
-from sim.tools.scenarios.failover import saved
+from sim.tools.scenarios.failover import add_directive, saved
 from sim.tools.scenarios.members import cluster_of
 from sim.tools.systems import QUORUM, Replicated, Sentinels
 from sim.tools.world import NO_REPLY
@@ -228,20 +228,25 @@ def test_it_warns_if_it_may_not_remove_a_temporary_priority_from_the_file():
 
 
 @pytest.mark.slow
-def test_the_doctor_first_starts_an_absent_owner_whose_slots_only_some_nodes_have_given_up():
+def test_the_advice_for_two_primaries_lasts_through_a_restart():
     with KitWorld() as world:
-        cluster = cluster_of(world, "a0 a1, b0", (16382, 2))
-        primary, _, owner = cluster.servers
-        owner.kill()
-        world.sleep(2 * world.failure_s)
-        assert primary.value("CLUSTER", "DELSLOTS", 16382, 16383) == b"OK"  # the first step of `cluster fix`
-        (plan,) = world.run(f"doctor {primary} --json").json()["plans"]
-        start = next(step for step in plan["steps"] if step["text"] == f"Start {owner}")
-        (giving_up,) = [step for step in plan["steps"] if "cluster fix" in step["command"]]
-        assert not start["is_alternative"] and giving_up["is_alternative"]
-        assert "any other absent primary" in giving_up["loses"]
-        owner.start()
-        cluster.wait_until_ok()
+        kept, other = Replicated(world).servers
+        other.value("REPLICAOF", "NO", "ONE")
+        other.value("CONFIG", "REWRITE")
+        kept.value("SET", "key", 1)
+        refusal = world.run(f"failover {kept},{other} --yes").text
+        assert (
+            "CONFIG REWRITE" not in refusal
+        )  # it would make a protected standby skip its AOF's transactions
+        port, demotion = re.search(r"-p (\d+) (REPLICAOF [\d.]+ \d+)", refusal).groups()
+        (directive,) = re.findall("add `(.+)` to its configuration file", refusal)
+        assert int(port) == other.port
+        other.value(*demotion.split())
+        add_directive(other, directive)
+        other.restart()
+        assert world.until(lambda: other.info().get("master_link_status") == "up")
+        assert other.value("GET", "key") == b"1"
+        world.succeed(f"failover {kept},{other} --yes")
 
 
 @pytest.mark.slow

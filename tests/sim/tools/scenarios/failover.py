@@ -79,8 +79,11 @@ class Administration(Scenario):
         if self.last.status == 0 and self.last in self.world.runs[self.runs_read :]:
             for server in self.system.answering():  # it has come back by itself
                 for line in directives_for(server, self.last.text)[-1:]:
-                    command = line if line.startswith("replicaof") else f"CONFIG SET {line}"
-                    server.call_each([command.split(), ["CONFIG", "REWRITE"]])
+                    if line.startswith("replicaof"):
+                        server.call_each([line.split()])
+                        add_directive(server, line)
+                    else:
+                        server.call_each([["CONFIG", "SET", *line.split()], ["CONFIG", "REWRITE"]])
         self.edit_files()
         for server in self.injector.down:
             # If nothing replaces a primary, it returns with its snapshot, and its replicas copy that.

@@ -23,6 +23,7 @@ from gossamer.ops.admin.failover.quorum import election_plans
 from gossamer.ops.admin.failover.roles import (
     attach_replicas,
     replicaof_command,
+    replicaof_directive,
     report_absent,
     report_promotion,
     send_replicaof,
@@ -213,7 +214,8 @@ def refuse_two_primaries(session: Session, opened: OpenSystem, preferred: Addres
     demotion = replicaof_command(session, other.address, kept.address)
     raise Stop(
         f"[ERR] {kept} and {other} are both primaries. To keep {kept}, copy the keys that you need from the other "
-        f"one, which loses its data with {demotion}, and send it CONFIG REWRITE. Then run the same command again."
+        f"one, which loses its data with {demotion}, and add {replicaof_directive(kept.address)} to its "
+        "configuration file. Then run the same command again."
     )
 
 

@@ -75,6 +75,11 @@ def replicaof_command(session: Session, server: Address, primary: Address) -> st
     return session.printer.quoted(cli_command(server, "REPLICAOF", primary.host, primary.port))
 
 
+def replicaof_directive(primary: Address) -> str:
+    """What the user adds to a file. A plain CONFIG REWRITE is unsafe on a protected standby: see `acl_saving.py`."""
+    return f"`replicaof {primary.host} {primary.port}`"
+
+
 def report_promotion(session: Session, primary: Address, started_s: float) -> None:
     session.print_line(f"[OK] {primary} is the primary, after {runtime.monotonic() - started_s:.1f} s.")
 
@@ -86,9 +91,11 @@ def report_followers(session: Session, replicas: Sequence[InspectedServer]) -> N
 
 
 def report_absent(session: Session, address: Address, primary: Address) -> None:
-    directive = f"replicaof {primary.host} {primary.port}"
-    session.print_line(f"*** {address} does not answer: start it with `{directive}`, not as a primary.")
-    session.print_line("    If it comes back by itself, send it that as a command, and then CONFIG REWRITE.")
+    directive = replicaof_directive(primary)
+    session.print_line(f"*** {address} does not answer: start it with {directive}, not as a primary.")
+    session.print_line(
+        "    If it comes back by itself, send it that as a command, and add it to its configuration file."
+    )
 
 
 def server_names(servers: Sequence[InspectedServer]) -> str:

@@ -238,17 +238,17 @@ def give_up_steps(
 ) -> list[Step]:
     """The alternative to a start, if there is one: continue without the shard's keys."""
     seed = next((node.address for node in situation.nodes.values() if node.fields), "")
+    loses = f"all keys of {primary.address}"
     if empty_replicas:
         best = successor_among(empty_replicas).best
         text, command = f"Promote the empty {best.address}", failover_command(situation, best, empty_replicas)
     elif situation.topology == "cluster" and seed and all(each.state == DEAD for each in silent):
         text, command = giving_up_slots(seed)
+        loses += ", and of any other absent primary"
     else:
         return []
     subject = "it and its absent replicas are" if silent else "it is"
     gone = Condition(
         "data-gone", f"If {subject} gone for good", tuple(each.address for each in (primary, *silent))
     )
-    return [
-        Step(text, command, f"all keys of {primary.address}", PROMOTE, is_alternative=True, condition=gone)
-    ]
+    return [Step(text, command, loses, PROMOTE, is_alternative=True, condition=gone)]
