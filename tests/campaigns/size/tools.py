@@ -176,12 +176,16 @@ class Tools(System):
     def switchover(self) -> None:
         sites, before = (self.source.address, self.site.address), self.source.full_syncs()
         with self.measured():
-            report = json.loads(self.run_tool("standby", "switchover", *sites, "--to", sites[1], "--json"))
+            switch = self.start_tool("standby", "switchover", *sites, "--to", sites[1], "--json")
+            report = json.loads(self.wait_for_success(switch))
             self.writer.switch_to(self.site.port)
             self.result.notes.append(f"reported a write pause of {report['write_pause_s']:.2f} s")
         self.wait_for_writes(self.source)
-        wanted = before + self.comparison_snapshots()
-        self.expect(self.source.full_syncs() == wanted, "the switchover began with a full sync")
+        self.expect(" keys copied" not in switch.printed(), "the switchover began with a full sync")
+        self.expect("is read whole" not in switch.printed(), "a large key blocked a server")
+        # A large key whose write was on its way when the switchover took over from `run` is compared once more.
+        snapshots, most = self.source.full_syncs() - before, 2 * self.comparison_snapshots()
+        self.expect(snapshots <= most, f"{snapshots} snapshots instead of at most {most}")
         # The new site counts one for the request that creates its backlog.
         self.expect(self.site.full_syncs() <= 1, "the opposite direction needed a full sync")
         self.expect("cmdstat_restore" not in self.source.info("commandstats"), "keys were copied back")

@@ -190,3 +190,13 @@ def test_a_large_queue_and_the_list_that_it_feeds_are_copied_at_one_offset(world
     assert 1 <= rewrites == busy.rewrites() <= 3
     assert "equal" in busy.switch_over() and busy.are_equal()
     assert source.value("LRANGE", "taken", 0, -1) == target.value("LRANGE", "taken", 0, -1)
+
+
+@only_large
+def test_a_standby_reads_its_large_key_in_doubt_in_pieces(world, busy):
+    run, received = busy.follow("standby run"), []
+    world.before_request.append(lambda sock, data: sock.server is busy.target and received.append(data))
+    busy.source.value("PEXPIRE", "busy", 9000000)
+    world.sleep(4)
+    commands = set(re.findall(rb"LRANGE|KILL|PSYNC|RESTORE|DUMP\s+\$4\s+busy", b"".join(received)))
+    assert commands == {b"LRANGE"} and "is large" not in run.text

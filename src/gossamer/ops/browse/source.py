@@ -228,15 +228,15 @@ class SourceRouter(SystemRouter):
     def __init__(self, source: DataSource, connect: Connect = Connection, trusted: bool = False) -> None:
         """`trusted` skips the read-only guard's parsing of each request, for a caller that sends only fixed reads."""
 
-        def connect_without_touch(address: Address, access: Access) -> Connection:
+        def connect_without_touch(connect: Connect, address: Address, access: Access) -> Connection:
             connection = connect(address, access)
             with suppress(Refused):  # before Redis 7.2, or denied
                 connection.call("CLIENT", "NO-TOUCH", "ON")
             return connection
 
         access = replace(source.target.access, read_only=False) if trusted else source.target.access
-        Router.__init__(self, source.target.seeds[0], access)
-        self.connect_link = connect_without_touch
+        Router.__init__(self, source.target.seeds[0], access, partial(connect_without_touch, Connection))
+        self.connect_link = partial(connect_without_touch, connect)
         self.source, self.target, self.failover_check = source, source.target, source.failover_check
         self.problem = ""  # why requests are being repeated, such as CLUSTERDOWN; read by other threads
         self.adopt(source.system)

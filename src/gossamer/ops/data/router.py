@@ -217,7 +217,7 @@ class Router:
     ) -> None:
         self.access = access
         self.connect = connect
-        self.connect_link = connect  # for the connections that carry requests, as opposed to discovery
+        self.connect_link = connect  # only for `links`: on a standby, each closes its node's previous one
         self.is_parallel = False  # the nodes are asked at the same time, which pays off over a slow link
         self.asks = asks
         self.owners = [address]  # owner of each slot; a single entry outside a cluster

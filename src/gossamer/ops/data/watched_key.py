@@ -35,7 +35,7 @@ class WatchedKey:
         self.connections: list[Connection] = []
         with cleanup_on_error(self.close):
             for _ in range(2):
-                self.connections.append(connection := router.connect_link(address, router.access))
+                self.connections.append(connection := router.connect(address, router.access))
                 connection.set_timeout(REPLY_TIMEOUT_S)
                 if name[0]:
                     connection.call("SELECT", name[0])
