@@ -204,3 +204,12 @@ def test_a_new_server_has_risks_but_no_failure_and_the_advice_needs_no_configura
         before, after = follow_first_advice(server.port)
     assert before.endswith("[WARNING] 1 server: 0 failures, 1 risk, 3 notices.\n") and "[restarted]" in before
     assert "--allow-unsaved" in before and "[OK] 1 server: 0 failures, 0 risks" in after
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_named_address_that_no_server_lists_is_not_passed_over_in_silence(scene, order):
+    running, dead = scene.arguments[0], f"127.0.0.1:{free_port()}"
+    assert dead in [gap["where"] for gap in document(",".join([running, dead][::order]))[1]["unchecked"]]
+    assert "no server lists" not in json.dumps(document(running)[1])
+    assert document(running, dead)[0] == 3

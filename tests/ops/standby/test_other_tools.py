@@ -305,6 +305,21 @@ def test_failover_keeps_the_files_of_protected_servers_safe(stage, tmp_path):
 
 @pytest.mark.processes
 @pytest.mark.peers
+def test_the_tools_users_are_not_missed_on_a_server_that_protects_itself(stage, tmp_path):
+    with (
+        FileServer("redis-server-7.2", tmp_path / "first", "repl-diskless-sync-delay 0\n") as first,
+        FileServer("gossamer", tmp_path / "second", "") as second,
+    ):
+        attach(second, first)
+        with_transactions(stage.primary, first)
+        assert first.call("ACL", "USERS").raw != second.call("ACL", "USERS").raw
+        assert "users-differ" not in run_tool(["doctor", at(first)])[1]
+        status, output, errors = run_tool(["failover", at(first), "--yes"])
+        assert status == 0 and "lacks users" not in output + errors, output + errors
+
+
+@pytest.mark.processes
+@pytest.mark.peers
 @pytest.mark.parametrize("has_aof", [False, True])
 def test_doctor_advises_no_rewrite_that_would_make_a_protected_server_lose_data(stage, tmp_path, has_aof):
     with FileServer("valkey-server-9", tmp_path / "standby", "appendonly yes\n" * has_aof) as server:

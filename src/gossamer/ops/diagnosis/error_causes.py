@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from gossamer.ops.common.amounts import number_of, size_text
@@ -10,7 +11,7 @@ from gossamer.ops.diagnosis.actions import USERS, Change, Condition, Task
 from gossamer.ops.diagnosis.server_view import Server, command_text, duration
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.sampling.absent_commands import ABSENT_COMMANDS, OFTEN_RENAMED
-from gossamer.ops.sampling.samples import version_of
+from gossamer.ops.sampling.samples import REPLICA, version_of
 
 BULK_LIMIT: Final = "proto-max-bulk-len"
 BULK_DEFAULT: Final = 512 << 20
@@ -19,6 +20,7 @@ TOO_LONG: Final = Condition(
     "values-too-long",
     'If the log of a client says "invalid bulk length" or "string exceeds maximum allowed size"',
 )
+NOT_REPLICABLE: Final = Condition("not-replicable", 'If the log of a client says "cannot be replicated"')
 SWITCHES: Final = {"debug": "enable-debug-command", "module|load": "enable-module-command"}
 
 
@@ -146,10 +148,7 @@ def limit_cause(server: Server, command: str) -> Cause | None:
             "Give the subscriber a connection of its own",
         )
     if server.rejected.get(command, 0) > server.failed.get(command, 0):
-        text = (
-            f"{name} has the wrong number of arguments for {version_of(server.node)}, as with an empty list."
-        )
-        return client_fault(text + other_release(server))
+        return rejection_cause(server, name)
     if command in ("select", "move", "swapdb"):
         return database_limit(server)
     if command in ("append", "setrange", "setbit", "bitfield"):
@@ -162,6 +161,19 @@ def limit_cause(server: Server, command: str) -> Cause | None:
             "load-functions",
         )
     return None
+
+
+def rejection_cause(server: Server, name: str) -> Cause:
+    """A command gets ERR before it runs. Gossamer also refuses a write that a Redis or Valkey replica would skip."""
+    text = f"{name} has the wrong number of arguments for {version_of(server.node)}, as with an empty list."
+    foreign = [each for each in server.peers if each.role == REPLICA and "gossamer_version" not in each.info]
+    if not foreign or "gossamer_version" not in server.node.info or server.node.role == REPLICA:
+        return client_fault(text + other_release(server))
+    cause = client_fault(f"Either a Redis or Valkey replica cannot apply the write, or {text}")
+    upgrade = Step(
+        "Upgrade or detach the replica that it names", Task("upgrade-replica"), condition=NOT_REPLICABLE
+    )
+    return Cause(cause.text, [upgrade, *(replace(step, is_alternative=True) for step in cause.steps)])
 
 
 def database_limit(server: Server) -> Cause:

@@ -97,6 +97,7 @@ FILES: Final = Topic(
 REPLICATION_LINK: Final = Topic(
     WRITE_FAILURE
     + r"|Can't handle RDB format|The RDB file contains|Error reply to PING|Cannot load the snapshot"
+    + r"|.*NOMASTERLINK Cannot send the data set"
     rf"|(?!{HANDSHAKE_FAILURE}).*(certificate (verify|expired|required)|unknown ca|unknown command .P?SYNC)",
     FRESH_S,
     Repair("repair-link", "Remove the cause of the error that {server} has logged"),

@@ -66,12 +66,22 @@ def gaps(window: Window) -> list[Gap]:
     evidence = window.evidence
     found = [Gap("the other servers", str(error), (name,)) for name, error in evidence.undiscovered.items()]
     found += [Gap(what, TIMED_OUT, (place,)) for place, what in evidence.unanswered]
+    found += [
+        Gap("whether it answers", "no server lists this address", (seed,)) for seed in unlisted_seeds(window)
+    ]
     for node in window.latest.nodes:
         found += [Gap(what, why, (node.address,)) for what, why in gaps_of(node, window)]
     places: dict[tuple[str, str], list[str]] = {}
     for gap in found:
         places.setdefault((gap.what, gap.why), []).extend(gap.places)
     return [Gap(what, why, tuple(dict.fromkeys(names))) for (what, why), names in places.items()]
+
+
+def unlisted_seeds(window: Window) -> list[str]:
+    """Without Sentinels or a cluster, no server remembers a replica that is down. Its address may also be outdated."""
+    examined = {node.address for node in window.latest.nodes}
+    plain = (each for each in window.latest.systems if each.kind in ("single", "replication"))
+    return [seed for system in plain for seed in system.seeds if seed not in examined]
 
 
 def gaps_of(node: NodeSample, window: Window) -> Iterator[Unchecked]:

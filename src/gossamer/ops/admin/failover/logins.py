@@ -16,6 +16,7 @@ from gossamer.ops.admin.replication_login import (
 )
 from gossamer.ops.cluster.quorum_checks import quorum_of
 from gossamer.ops.cluster.view import Member
+from gossamer.ops.common.acl_rules import is_own
 from gossamer.ops.common.advice import target_text
 from gossamer.ops.common.client import Refused, text_of, unless_denied
 from gossamer.ops.common.commands import Argument, cli_command, tool_command
@@ -102,12 +103,12 @@ def check_logins(
 
 
 def missing_users(primary: ConnectedServer, successor: ConnectedServer) -> list[str]:
-    """Empty if we may not list them."""
+    """Empty if we may not list them. No application needs the users that `gossamer standby` makes."""
     with suppress(Refused):
         ours, theirs = (
             set(map(text_of, as_list(each.connection.call("ACL", "USERS")))) for each in (primary, successor)
         )
-        return sorted(ours - theirs)
+        return sorted(name for name in ours - theirs if not is_own(name))
     return []
 
 

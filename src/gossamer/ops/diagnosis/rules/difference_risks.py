@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from gossamer.ops.admin.config import differences
+from gossamer.ops.common.acl_rules import is_own
 from gossamer.ops.common.amounts import size_text
 from gossamer.ops.common.commands import tool_command
 from gossamer.ops.common.memory_sizes import VALUE_COMPRESSION, compresses, expanded_data_bytes, lack_of_room
@@ -78,6 +79,8 @@ def unshared_users(
         for line in users[node.address]:
             sort, _, rest = line.partition(" ")
             name, *rules = rest.split(" ")
+            if is_own(name):  # `gossamer standby` makes it only on the servers that need it
+                continue
             name = name if sort == "user" else f"the {sort} {name}"
             compared = {rule for rule in rules if is_one_release or rule.startswith(("#", "on", "nopass"))}
             holders.setdefault((name, frozenset(compared - {"sanitize-payload"})), []).append(node)
