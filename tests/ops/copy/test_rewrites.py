@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.ops.copy import copy_job, mirror
+from gossamer.ops.copy import copy_job, copy_shards, mirror
 from gossamer.ops.data import compare, key_sizes
 from ops.copy.simulated import Node
 from sim.tools.systems import Replicated
@@ -200,3 +200,31 @@ def test_a_standby_reads_its_large_key_in_doubt_in_pieces(world, busy):
     world.sleep(4)
     commands = set(re.findall(rb"LRANGE|KILL|PSYNC|RESTORE|DUMP\s+\$4\s+busy", b"".join(received)))
     assert commands == {b"LRANGE"} and "is large" not in run.text
+
+
+@only_large
+@pytest.mark.parametrize("is_diskless", ["yes", "no"])
+def test_the_standby_keeps_up_while_a_comparison_waits_for_its_snapshot(world, busy, is_diskless):
+    busy.follow("standby run")
+    busy.source.value("CONFIG", "SET", "repl-diskless-sync-delay", 15, "repl-diskless-sync", is_diskless)
+    switch, lags = world.start(f"standby switchover {busy.source} {busy.target}"), []
+    while switch.status is None:
+        lags.append(busy.source.value("LLEN", "busy") - busy.target.value("LLEN", "busy"))
+        world.sleep(0.5)
+    assert switch.status == 0 and "1 key: equal" in switch.text, switch.text
+    assert max(lags) < 3 / 0.005 and (len(lags) > 25 or is_diskless == "no")
+    assert busy.are_equal() and not busy.rewrites()
+
+
+@only_large
+def test_a_switchover_does_not_blame_the_source_for_a_stream_that_its_comparison_stops(
+    world, busy, monkeypatch
+):
+    def delay(sock, data):
+        if sock.server is busy.target and b"LRANGE" in data and b"PSYNC" in b"".join(busy.requests):
+            world.sleep(0.4)
+
+    monkeypatch.setattr(copy_shards, "WAIT_LIMIT_S", 2)
+    busy.follow("standby run")
+    world.before_request.append(delay)
+    assert "1 key: equal" in busy.switch_over() and busy.are_equal()

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_right
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -325,6 +326,16 @@ class SourceShards:
         self.is_verified = False  # every key that may differ is known: no snapshot or repair is under way
         self.infos: dict[Address, Info] = {}  # of the primaries, from the last `match`
         self.asked_s = 0.0  # when that began
+        self.comparisons: list[object] = []  # one entry for each thread that is stopping the streams
+
+    @contextmanager
+    def comparing(self) -> Iterator[None]:
+        """Within the block, the streams wait for the caller, so that a lack of progress is no fault of the source."""
+        self.comparisons.append(entry := object())
+        try:
+            yield
+        finally:
+            self.comparisons.remove(entry)
 
     def record(self) -> bytes:
         """The replication IDs and offsets of the data in the target, serialized. Any thread may call this."""
@@ -406,7 +417,7 @@ class SourceShards:
                 runtime.sleep(ITERATION_S / 10)
             behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
             self.show_backlog(goals)
-            if behind != offsets:
+            if behind != offsets or self.comparisons:
                 offsets, moved_s = behind, runtime.monotonic()
             elif runtime.monotonic() - moved_s > WAIT_LIMIT_S:
                 raise DataError(f"the writes of {self.reading.target} no longer arrive")

@@ -2,19 +2,21 @@
 
 The target lags, so a key that keeps changing is never equal on both sides at one time. So it is read together with
 the source's offset, and the stream waits there while the target is read. Large keys that cannot be read in pieces share
-a snapshot of their node. The stream waits only for its beginning, not for its transfer.
+a snapshot of their node. The stream waits neither for its transfer nor for its beginning, which another save of that
+node can delay by minutes: the node would drop a replica that reads nothing for so long.
 """
 
 from __future__ import annotations
 
 import heapq
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common import runtime
+from gossamer.ops.common.inquiries import info_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.copy.copy_shards import ITERATION_S, Barrier, ReadKeys, ShardCopy, SourceShards
 from gossamer.ops.copy.offset_reader import BATCH_KEYS, OffsetReader
@@ -53,27 +55,20 @@ class StoppedStreams:
 
     def __init__(self, shards: SourceShards, holding: ExitStack) -> None:
         self.shards, self.holding = shards, holding
-        self.barriers: dict[int, Barrier] = {}
+        self.is_lost = False  # a stream has not reached its barrier, so all of them run again
 
-    def stops(self, node: Address | None, offsets: Collection[int]) -> Iterator[int]:
-        """Let a node's stream advance to each offset in turn. It gives even those at which the stream cannot stop."""
+    def advance(self, node: Address | None, offset: int) -> None:
+        """Let a node's stream go on to an offset, and stop there if it can."""
         copy = next((each for each in self.shards.shards if each.name == str(node)), None)
-        for offset in offsets:
-            if copy is not None and copy.applied is not None and copy.applied.offset < offset:
-                self.barriers[offset] = Barrier()
-                heapq.heappush(copy.read_keys, ReadKeys(offset, [], [], self.barriers[offset]))
-        for offset in sorted(offsets):
-            if (barrier := self.barriers.get(offset)) and copy is not None:
-                self.holding.close()
-                if not await_stream(copy, barrier):
-                    copy = None
-            yield offset
-            if barrier:
-                barrier.is_lifted.set()
-
-    def close(self) -> None:
-        for barrier in self.barriers.values():
-            barrier.is_lifted.set()
+        if self.is_lost or copy is None or copy.applied is None or copy.applied.offset >= offset:
+            return
+        barrier = Barrier()
+        heapq.heappush(copy.read_keys, ReadKeys(offset, [], [], barrier))
+        self.holding.close()
+        self.holding.callback(barrier.is_lifted.set)
+        if not await_stream(copy, barrier):
+            self.is_lost = True
+            self.holding.close()
 
 
 def await_stream(copy: ShardCopy, barrier: Barrier) -> bool:
@@ -137,7 +132,8 @@ class OffsetComparison:
         for reading in readings:
             groups[reading.offset if reading.node == node else -1].append(self.in_target(reading.name))
         reader, held = KeyReader(self.target, holds_streams=True), {}
-        for offset in streams.stops(node, groups):
+        for offset in sorted(groups):
+            streams.advance(node, offset)
             held.update({name: digest_or_none(entry) for name, entry in reader.read(groups[offset])})
         streams.holding.close()
         for reading in readings:
@@ -149,14 +145,14 @@ class OffsetComparison:
         with ExitStack() as resources:
             with self.stopped_streams() as streams:
                 try:
-                    snapshot = resources.enter_context(closing(KeySnapshot(self.source, address)))
+                    snapshot = resources.enter_context(closing(self.begin_snapshot(address, streams)))
                 except SNAPSHOT_FAILURES:
                     return names  # `LargeValues` tells the user if it cannot get one either
                 reader, copies = KeyReader(self.target, holds_streams=True), list(map(self.in_target, names))
-                for _ in streams.stops(address, [snapshot.offset]):
-                    for name, entry in reader.read_large(reader.sizes.of_large(copies)):
-                        held[name] = digest_or_none(entry)
-                        del entry
+                streams.advance(address, snapshot.offset)
+                for name, entry in reader.read_large(reader.sizes.of_large(copies)):
+                    held[name] = digest_or_none(entry)
+                    del entry
             with suppress(*SNAPSHOT_FAILURES):  # likewise
                 for entry in snapshot.entries(names):
                     name = entry.db_index, entry.key
@@ -164,6 +160,17 @@ class OffsetComparison:
                     left.remove(name)
                     del entry
         return sorted(left)
+
+    def begin_snapshot(self, address: Address, streams: StoppedStreams) -> KeySnapshot:
+        """Meanwhile the stream follows the node, but only to offsets after which the snapshot had still not begun."""
+        offset = -1
+
+        def follow() -> None:
+            nonlocal offset
+            streams.advance(address, offset)
+            offset = info_of(self.source.link(address), "replication").history().offset
+
+        return KeySnapshot(self.source, address, while_waiting=follow)
 
     def drop_if_equal(self, name: Name, entry: Entry | None, held: dict[Name, Digest | None]) -> None:
         """That a key was changing no longer explains its difference."""
@@ -177,6 +184,6 @@ class OffsetComparison:
     @contextmanager
     def stopped_streams(self) -> Iterator[StoppedStreams]:
         self.synchronize()
-        with ExitStack() as holding, closing(StoppedStreams(self.shards, holding)) as streams:
+        with ExitStack() as holding, self.shards.comparing():
             holding.enter_context(self.shards.applier.lock)
-            yield streams
+            yield StoppedStreams(self.shards, holding)

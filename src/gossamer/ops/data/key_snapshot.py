@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from io import BytesIO
 from typing import Final
 
@@ -43,13 +43,20 @@ class KeySnapshot:
     """A snapshot whose moment has passed, and whose keys are still to be read. Raises SNAPSHOT_FAILURES.
 
     With `continues`, the node keeps its later writes for `writes_until`, until `close`.
+    For `while_waiting`, see `ReplicaSnapshot`.
     """
 
-    def __init__(self, router: Router, address: Address, continues: bool = False) -> None:
+    def __init__(
+        self,
+        router: Router,
+        address: Address,
+        continues: bool = False,
+        while_waiting: Callable[[], None] | None = None,
+    ) -> None:
         self.connection = router.connect(address, router.access)
         with cleanup_on_error(self.connection.close):
             self.info = info = info_of(self.connection)
-            self.snapshot = ReplicaSnapshot(self.connection, continues, info)
+            self.snapshot = ReplicaSnapshot(self.connection, continues, info, while_waiting)
         self.offset = -1 if ReplicationStatus(info).is_replica else self.snapshot.offset
         self.needs_writes = continues
         self.aux: dict[bytes, bytes] = {}  # known once keys were read

@@ -15,7 +15,7 @@ newlines by which a loading replica shows that it is alive.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -92,8 +92,13 @@ def send_options(connection: Connection, continues: bool) -> bool:
     return connection.call_each([["REPLCONF", *each] for each in options])[1] == b"OK"
 
 
-def next_line(connection: Connection, received: bytes = b"") -> tuple[bytes, bytes]:
-    """The next line of the answer to PSYNC that is not empty, and the bytes that came after it."""
+def next_line(
+    connection: Connection, received: bytes = b"", while_waiting: Callable[[], None] | None = None
+) -> tuple[bytes, bytes]:
+    """The next line of the answer to PSYNC that is not empty, and the bytes that came after it.
+
+    `while_waiting` is called whenever only empty lines have arrived. With TLS, a read may not bring all that has.
+    """
     while True:
         line, end, rest = received.partition(b"\n")
         if end and line.strip():
@@ -104,13 +109,25 @@ def next_line(connection: Connection, received: bytes = b"") -> tuple[bytes, byt
             raise connection.lost("the answer to PSYNC is no line")
         else:
             received += connection.receive_bytes()
+            if while_waiting and not received.strip() and not connection.has_bytes(0):
+                while_waiting()
 
 
 class ReplicaSnapshot:
     """A snapshot that is being received. `read(size)` returns up to `size` bytes, none at the end."""
 
-    def __init__(self, connection: Connection, continues: bool = False, info: Info = NO_INFO) -> None:
-        """`info` is the server's INFO from just before."""
+    def __init__(
+        self,
+        connection: Connection,
+        continues: bool = False,
+        info: Info = NO_INFO,
+        while_waiting: Callable[[], None] | None = None,
+    ) -> None:
+        """`info` is the server's INFO from just before.
+
+        `while_waiting` is called about once a second until the server begins the snapshot. With it, only `read` waits
+        for the first bytes, which a server that writes to its disk sends when the file is complete.
+        """
         self.evidence = LinkEvidence(connection.address, connection.access, info)
         self.socket_lock = runtime.new_lock()  # a TLS socket allows one thread at a time
         self.is_loaded = runtime.new_event()
@@ -127,13 +144,21 @@ class ReplicaSnapshot:
         try:
             self.has_version = send_options(connection, continues)
             connection.send(["PSYNC", "?", "-1"])
-            self.replication_id, self.offset = self.read_answer()
+            self.replication_id, self.offset = self.read_answer(while_waiting)
         except Unreachable as lost:
             if lost.cause in DISCONNECTIONS:
                 raise ClosedOnRequest(lost.address, lost.reason, cause=lost.cause) from None
             raise
+        self.has_begun = False
+        if while_waiting is None:
+            self.begin()
+
+    def begin(self) -> None:
+        self.has_begun = True
         with cleanup_on_error(self.end_keepalives), self.receiving():
-            if continues:  # otherwise the server closes the connection, and unread newlines would reset it
+            if (
+                self.continues
+            ):  # otherwise the server closes the connection, and unread newlines would reset it
                 runtime.new_thread(target=self.keep_alive, name="keepalive", daemon=True).start()
             self.size_bytes = self.read_size()
 
@@ -200,12 +225,12 @@ class ReplicaSnapshot:
         self.received_bytes += len(data)
         return data
 
-    def read_line(self) -> bytes:
-        line, self.buffer = next_line(self.connection, self.buffer)
+    def read_line(self, while_waiting: Callable[[], None] | None = None) -> bytes:
+        line, self.buffer = next_line(self.connection, self.buffer, while_waiting)
         return line
 
-    def read_answer(self) -> tuple[str, int]:
-        words = self.read_line().decode("latin-1").split()
+    def read_answer(self, while_waiting: Callable[[], None] | None) -> tuple[str, int]:
+        words = self.read_line(while_waiting).decode("latin-1").split()
         if len(words) == 3 and words[0] == "+FULLRESYNC" and words[2].isdigit():
             return words[1], int(words[2])
         self.connection.close()
@@ -224,6 +249,8 @@ class ReplicaSnapshot:
         return self.remaining
 
     def read(self, size: int) -> bytes:
+        if not self.has_begun:
+            self.begin()
         if self.is_complete or size <= 0:
             return b""
         return self.read_marked(size) if self.mark else self.read_counted(size)
