@@ -235,9 +235,8 @@ def test_the_advice_for_two_primaries_lasts_through_a_restart():
         other.value("CONFIG", "REWRITE")
         kept.value("SET", "key", 1)
         refusal = world.run(f"failover {kept},{other} --yes").text
-        assert (
-            "CONFIG REWRITE" not in refusal
-        )  # it would make a protected standby skip its AOF's transactions
+        # It would make a protected standby skip its AOF's transactions.
+        assert "CONFIG REWRITE" not in refusal
         port, demotion = re.search(r"-p (\d+) (REPLICAOF [\d.]+ \d+)", refusal).groups()
         (directive,) = re.findall("add `(.+)` to its configuration file", refusal)
         assert int(port) == other.port

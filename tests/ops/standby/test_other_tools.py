@@ -305,7 +305,7 @@ def test_failover_keeps_the_files_of_protected_servers_safe(stage, tmp_path):
 
 @pytest.mark.processes
 @pytest.mark.peers
-def test_the_tools_users_are_not_missed_on_a_server_that_protects_itself(stage, tmp_path):
+def test_doctor_and_failover_do_not_warn_about_the_users_that_standby_creates(stage, tmp_path):
     with (
         FileServer("redis-server-7.2", tmp_path / "first", "repl-diskless-sync-delay 0\n") as first,
         FileServer("gossamer", tmp_path / "second", "") as second,
