@@ -1,5 +1,7 @@
 """Which nodes the cluster tools count as absent."""
 
+from dataclasses import replace
+
 import pytest
 
 import gossamer
@@ -25,20 +27,25 @@ def test_a_node_is_not_absent_while_its_bus_link_is_replaced(monkeypatch):
         assert status == 0 and "All 16384 slots covered" in output, output + errors
 
 
-@pytest.mark.parametrize("problem", ["an invalid line in CLUSTER NODES", "a firewall"])
+@pytest.mark.parametrize(
+    "problem", ["an invalid line in CLUSTER NODES", "a firewall", "NAT to another cluster"]
+)
 def test_fix_replaces_no_primary_that_only_the_tool_cannot_use(problem, monkeypatch, tmp_path):
     def join_unless_primary(session, address, *arguments):
         if address.port != primary.port:
             return join_member(session, address, *arguments)
         if problem == "a firewall":
             raise Unreachable(address, "timed out", cause=ErrorCause.TIMED_OUT)
+        if problem == "NAT to another cluster":
+            return join_member(session, replace(address, port=unrelated.primaries[0].port), *arguments)
         return view.parse_nodes("stray bytes", address)
 
     join_member = view.join_member
     monkeypatch.setattr(view, "join_member", join_unless_primary)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    with gossamer.Cluster(3, 1, cluster_node_timeout=600_000) as cluster:
+    with gossamer.Cluster(3, 1, cluster_node_timeout=600_000) as cluster, gossamer.Cluster(3, 0) as unrelated:
         cluster.open_ports()
+        unrelated.open_ports()
         primary, other, _ = cluster.primaries
         primary.execute("SET", "{06S}a", "kept")  # in slot 0
         wait_until(lambda: any(each.execute("DBSIZE") for each in cluster.replicas), 30, "the replica's copy")

@@ -249,7 +249,6 @@ def test_a_node_that_was_reset_and_has_loaded_its_old_keys_does_not_return(world
     assert "$ gossamer cluster forget" in follow(cluster, 1, OURS)
 
 
-@pytest.mark.sample(1)
 @pytest.mark.parametrize("name", ["a1", "b0"])
 def test_a_node_of_another_cluster_is_forgotten(world, name):
     cluster = fill(cluster_of(world, "a0 a1, b0 b1, c0"), OURS)

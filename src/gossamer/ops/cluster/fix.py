@@ -698,6 +698,8 @@ def share_out(count: int, sizes: dict[str, int]) -> list[str]:
 
 def refuse_running(view: ClusterView, primary: DiscoveredNode) -> None:
     """Raise Stop if only this tool cannot use the primary: a takeover would lose the writes that it still accepts."""
+    if primary.node_id in view.departed_ids:  # it still answers pings, but no longer serves these slots
+        return
     view.reread()
     for member in view.members:
         for node in member.known:

@@ -67,8 +67,9 @@ UNADDRESSED: Final = frozenset(("MEET", "RESET", "FAILOVER", "ADDSLOTS", "BUMPEP
 
 
 class OtherCluster(Unreachable):
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, node_id: str) -> None:
         super().__init__(address, OTHER_CLUSTER, cause=ErrorCause.OTHER_SERVER)
+        self.node_id = node_id  # of the node that answers
 
 
 class NoCluster(Stop):
@@ -304,7 +305,8 @@ class Member(ConnectedServer):
             if ids != self.cluster_ids:
                 if self.cluster_ids and not match_nodes(self.cluster_ids, nodes):
                     self.connection.close()
-                    raise OtherCluster(self.address)
+                    own_id = next((node.node_id for node in nodes if "myself" in node.flags), "")
+                    raise OtherCluster(self.address, own_id)
                 self.cluster_ids = ids
             self.has_joined = True
         self.checked_s = runtime.monotonic()
@@ -408,6 +410,7 @@ class ClusterView:
     def __init__(self, members: Sequence[Member]) -> None:
         self.members = list(members)
         self.absent: list[DiscoveredNode] = []
+        self.departed_ids: set[str] = set()  # absent nodes that answer under their ID, but in another cluster
 
     def close(self) -> None:
         for member in self.members:
@@ -429,7 +432,10 @@ class ClusterView:
                 return None
             try:
                 member = join_member(session, node.address, first.cluster_ids)
-            except OtherCluster, NoCluster:
+            except (OtherCluster, NoCluster) as error:
+                if isinstance(error, OtherCluster) and error.node_id == node.node_id:
+                    self.departed_ids.add(node.node_id)
+                    return error
                 return Unreachable(node.address, OTHER_SERVER, cause=ErrorCause.OTHER_SERVER)
             except Unreachable as error:
                 return error
