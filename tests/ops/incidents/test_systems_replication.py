@@ -167,7 +167,10 @@ def test_the_full_synchronization_overflows_its_buffer(stack, product):
     wait_until(lambda: int(primary.info()["sync_full"]) >= 4)
     reader = client_of(stack, replica)
     is_hurt = failing(lambda: reader.get("a"), "MasterDown", "Loading")
-    check_incident(Incident([at(replica)], is_hurt, "sync-loop", ["client-output-buffer-limit", "32.0 KiB"]))
+    # On a busy machine, the fork of each PSYNC is also reported as a slow command. Those end with the loop.
+    by_hand = ("save-less", lambda: None)
+    names = ["client-output-buffer-limit", "32.0 KiB"]
+    check_incident(Incident([at(replica)], is_hurt, "sync-loop", names, by_hand=by_hand))
 
 
 @mainly_on(REDIS, VALKEY)  # a paused Gossamer replica goes on replicating
