@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from gossamer.base import build
 from gossamer.cli.main import hints_at_password
 from gossamer.ops.common.targets import Access, Address, Target, split_url
 from gossamer.ops.shell.connection import whole_scalar
@@ -28,7 +29,10 @@ for package, names in {
 }.items():
     MODULES += [f"gossamer.{package}.{name}" for name in names.split()]
 
-LAUNCHER = """import sys
+# A source tree has no librt beside it, so the package needs this import to look for compiled code.
+PRELOAD = "" if build.mode() == "compiled" else "from importlib.machinery import EXTENSION_SUFFIXES"
+LAUNCHER = f"""import sys
+{PRELOAD}
 before = set(sys.modules)
 del sys.argv[0]
 from gossamer.cli.main import main
