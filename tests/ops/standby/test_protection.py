@@ -9,7 +9,7 @@ from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.router import Router
 from gossamer.ops.standby.protection import NodeProtection, WriteProtection, admit, login_differences
 from support.released_sources import released_sources, run_from
-from support.servers import ServerProcess, packaged_program, wait_until
+from support.servers import ServerProcess, packaged_program, program_of, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.groups import GroupOfProcesses
 from support.systems.replicas import attach
@@ -298,6 +298,7 @@ def test_a_replica_of_another_make_follows_and_is_protected_after_a_promotion(ki
 
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server-8.8", "valkey-server-9"])
 def test_a_protected_cluster_can_be_resharded(kind):
+    program_of("redis-server-7.2")  # skips the test if that release, and so its redis-cli, is absent
     with ClusterOfProcesses([kind], shards=2) as cluster:
         source, target = cluster.nodes
         keys = ["06S", "Qi", "5L5"]  # of the slots 0, 1 and 2
