@@ -6,6 +6,7 @@ import socket
 import pytest
 
 import gossamer
+from gossamer.base import build
 from gossamer.persistence.jobs import IMPORT_FROM_BYTES
 from support.samples import data_set, module_data
 from support.servers import start_gossamer, start_peer, wait_until
@@ -154,6 +155,8 @@ def test_a_server_with_much_data_has_imported_what_its_first_snapshot_needs(monk
             ours.value("SETRANGE", number, 1 << 20, "x")
         ours.info()
         wait_until(lambda: " _queue\n" in ours.log_tail(1 << 20), what="the last import")
+        if build.mode() == "interpreted":  # it would compress them for minutes
+            ours.value("DEL", *range(2, IMPORT_FROM_BYTES >> 20))
         imports = ours.log_tail(1 << 20).count("import time:")
         ours.value("BGSAVE")
         ours.wait_for_info(rdb_changes_since_last_save=0, rdb_last_bgsave_type="forkless")
