@@ -68,6 +68,7 @@ def test_key_sampling_does_not_count_as_traffic(stage):
 
 
 def test_the_costliest_command_comes_first_and_is_exported(stage):
+    stage.primary.value("CONFIG", "SET", "slowlog-log-slower-than", 10_000)
     with monitor_of(stage.primary) as monitor:
         monitor.collects_slow_log = True
         readings = Readings()

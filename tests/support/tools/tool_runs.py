@@ -17,6 +17,7 @@ from pathlib import Path
 from support.servers import ServerAbsent, ServerProcess, free_port, program_of, wait_until
 from support.systems.clusters import ClusterOfProcesses
 from support.systems.quorum import QUORUM, await_group
+from support.timeouts import NO_SLOW_LOG
 from support.tools.manager import run_tool
 from support.tools.standby_pairs import Run
 
@@ -99,7 +100,7 @@ READING = [
     "cluster info {cluster}",
     "cluster where {cluster} k1",
 ]
-SETTINGS = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"]
+SETTINGS = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes", *NO_SLOW_LOG]
 LIBRARY = "#!lua name=library\nredis.register_function('one', function() return 1 end)"
 
 
