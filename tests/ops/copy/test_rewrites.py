@@ -139,9 +139,10 @@ def test_a_large_key_is_replaced_in_a_target_without_room_for_two_values(policy)
     with ServerProcess("redis-server", options) as source, ServerProcess("redis-server", options) as target:
         source.value("SET", "large", value := random.Random(0).randbytes(6 << 20))
         source.value("SET", "bystander", 1)
+        # Room for one value and its request, of 7 MB each. Redis frees the request's buffer only when it is idle.
+        limit = int(target.info("memory")["used_memory"]) + (17 << 20)
         with copying(source.port, target.port) as running:
             do(target, "SETRANGE large 0 foreign")
-            limit = int(target.info("memory")["used_memory"]) + (3 << 20)
             target.value("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy)
             running.copy.applier.mark_stale([(0, b"large")])
             eventually(lambda: do(target, "GETRANGE large 0 6") == value[:7])
