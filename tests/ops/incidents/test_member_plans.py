@@ -259,3 +259,42 @@ def test_a_node_of_another_cluster_is_forgotten(world, name):
     assert "$ gossamer cluster forget" in follow(cluster, 1, OURS)
     assert other.servers[0].value("DBSIZE") == len(THEIRS)
     assert (len(table_of(cluster.servers[0])), len(table_of(node))) == (4, 2)
+
+
+@pytest.mark.parametrize("replica_has_keys", [False, True])
+def test_fix_names_the_slots_of_a_departed_primary_if_its_replica_is_empty(world, replica_has_keys):
+    cluster = fill(cluster_of(world, "a0 a1, b0 b1, c0"), OURS)
+    other = fill(Cluster(world, [SLOT_COUNT], 0, "other-"), THEIRS)
+    node, replica = cluster.shards[0]
+    if replica_has_keys:
+        replica.value("CONFIG", "SET", "masterauth", "wrong")
+        replica.value("CLIENT", "KILL", "TYPE", "master")
+    node.value("FLUSHALL")
+    node.value("CLUSTER", "RESET", "SOFT")
+    node.value("CLUSTER", "MEET", HOST, other.servers[0].port)
+    world.sleep(3)
+    output = str(world.succeed(f"cluster fix {world.servers['b0']} --yes"))
+    assert "has left the cluster" in output
+    assert ("--slots 0-5461" in output) != replica_has_keys
+    assert replica.value("ROLE")[0] == b"master"
+    assert replica.value("DBSIZE") == (len(OURS) if replica_has_keys else 0)
+
+
+def test_fix_replaces_no_primary_that_still_serves_its_slots_from_another_cluster(world):
+    cluster = fill(cluster_of(world, "a0 a1, b0 b1, c0"), OURS)
+    other = Cluster(world, [SLOT_COUNT], 0, "other-")
+    node, replica = cluster.shards[0]
+    for each in cluster.servers[1:]:
+        node.value("CLUSTER", "FORGET", each.id)
+    node.value("CLUSTER", "BUMPEPOCH")
+    node.value("CLUSTER", "MEET", HOST, other.servers[0].port)
+    world.sleep(3)
+    command = f"cluster fix {world.servers['b0']} --yes"
+    run = world.run(command)
+    assert run.status == 1 and "or stop it" in str(run)
+    assert node.value("SET", OURS[0], "later") == b"OK" and replica.value("ROLE")[0] == b"slave"
+    world.sleep(0.5)
+    node.kill()
+    world.sleep(1)
+    world.succeed(command)
+    assert world.until(lambda: cluster.call("GET", OURS[0]) == b"later")

@@ -612,16 +612,21 @@ class Fixer:
         return accept_choice(self.session, choice, advice)
 
     def promote(self, best: Member, node: DiscoveredNode) -> bool:
-        """Let a replica replace a dead primary. Returns False if the user declines."""
-        refuse_running(self.view, node)
-        reason = f"{node.address} does not answer, and this replica has its keys"
+        """Let a replica replace a primary that is dead or has left. Returns False if the user declines."""
+        if node.node_id in self.view.departed_ids:
+            # CLUSTER RESET needs an empty primary, so the replica has usually received a flush.
+            state, is_empty = "has left the cluster", not best.counts(slots_of(node))
+        else:
+            refuse_running(self.view, node)
+            state, is_empty = "is dead", has_received_nothing(best, node)
         self.session.print_line(
-            f"*** {best} replicates {node.address}, which is dead and owns {number_of(node.slot_count(), 'slot')}."
+            f"*** {best} replicates {node.address}, which {state} and owns {number_of(node.slot_count(), 'slot')}."
         )
         if not self.may(f"Promote {best}?"):
             return False
-        if node.slots and has_received_nothing(best, node):
-            reason = f"{node.address} does not answer, and no replica has received its keys"
+        reason = f"{node.address} {state}, and this replica has its keys"
+        if node.slots and is_empty:
+            reason = f"{node.address} {state}, and no replica has its keys"
             self.lost_slots.record(empty=slots_of(node))
         if self.act(f"Promoting {best}", reason):
             promote_in_cluster(best, "TAKEOVER")
@@ -698,8 +703,6 @@ def share_out(count: int, sizes: dict[str, int]) -> list[str]:
 
 def refuse_running(view: ClusterView, primary: DiscoveredNode) -> None:
     """Raise Stop if only this tool cannot use the primary: a takeover would lose the writes that it still accepts."""
-    if primary.node_id in view.departed_ids:  # it still answers pings, but no longer serves these slots
-        return
     view.reread()
     for member in view.members:
         for node in member.known:

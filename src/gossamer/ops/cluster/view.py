@@ -67,9 +67,9 @@ UNADDRESSED: Final = frozenset(("MEET", "RESET", "FAILOVER", "ADDSLOTS", "BUMPEP
 
 
 class OtherCluster(Unreachable):
-    def __init__(self, address: Address, node_id: str) -> None:
+    def __init__(self, address: Address, me: DiscoveredNode) -> None:
         super().__init__(address, OTHER_CLUSTER, cause=ErrorCause.OTHER_SERVER)
-        self.node_id = node_id  # of the node that answers
+        self.me = me  # the node that answers, as it sees itself
 
 
 class NoCluster(Stop):
@@ -283,10 +283,13 @@ class Member(ConnectedServer):
     def read(self) -> None:
         """Ask the node again how it sees the cluster, and keep the answer."""
         self.known = self.ask_nodes()
-        me = next((node for node in self.known if "myself" in node.flags), None)
+        self.me = self.own_line(self.known)
+
+    def own_line(self, nodes: Sequence[DiscoveredNode]) -> DiscoveredNode:
+        me = next((node for node in nodes if "myself" in node.flags), None)
         if me is None:
             raise Unreachable(self.address, "its CLUSTER NODES has no line for itself")
-        self.me = me
+        return me
 
     def ask_nodes(self) -> list[DiscoveredNode]:
         nodes = parse_nodes(text_of(self.cluster("NODES")), self.address)
@@ -305,8 +308,7 @@ class Member(ConnectedServer):
             if ids != self.cluster_ids:
                 if self.cluster_ids and not match_nodes(self.cluster_ids, nodes):
                     self.connection.close()
-                    own_id = next((node.node_id for node in nodes if "myself" in node.flags), "")
-                    raise OtherCluster(self.address, own_id)
+                    raise OtherCluster(self.address, self.own_line(nodes))
                 self.cluster_ids = ids
             self.has_joined = True
         self.checked_s = runtime.monotonic()
@@ -410,7 +412,7 @@ class ClusterView:
     def __init__(self, members: Sequence[Member]) -> None:
         self.members = list(members)
         self.absent: list[DiscoveredNode] = []
-        self.departed_ids: set[str] = set()  # absent nodes that answer under their ID, but in another cluster
+        self.departed_ids: set[str] = set()  # absent nodes that answer from another cluster, without slots
 
     def close(self) -> None:
         for member in self.members:
@@ -433,8 +435,7 @@ class ClusterView:
             try:
                 member = join_member(session, node.address, first.cluster_ids)
             except (OtherCluster, NoCluster) as error:
-                if isinstance(error, OtherCluster) and error.node_id == node.node_id:
-                    self.departed_ids.add(node.node_id)
+                if isinstance(error, OtherCluster) and error.me.node_id == node.node_id:
                     return error
                 return Unreachable(node.address, OTHER_SERVER, cause=ErrorCause.OTHER_SERVER)
             except Unreachable as error:
@@ -453,6 +454,8 @@ class ClusterView:
                 self.members.append(answer)
                 continue
             self.absent.append(node)
+            if isinstance(answer, OtherCluster) and not answer.me.slots:
+                self.departed_ids.add(node.node_id)
             if answer is not None:
                 session.print_error_for(answer)
 

@@ -97,7 +97,8 @@ def next_line(
 ) -> tuple[bytes, bytes]:
     """The next line of the answer to PSYNC that is not empty, and the bytes that came after it.
 
-    `while_waiting` is called whenever only empty lines have arrived. With TLS, a read may not bring all that has.
+    `while_waiting` is called whenever only empty lines have arrived. With TLS, one read may return just a part of
+    what has arrived, so the connection is checked for more first.
     """
     while True:
         line, end, rest = received.partition(b"\n")
