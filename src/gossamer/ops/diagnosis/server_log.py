@@ -32,7 +32,7 @@ REQUEST_CONTENTS: Final = re.compile(
     re.VERBOSE,
 )
 WRITE_FAILURE: Final = (
-    r"Failed (opening|trying to open)|Write error|Error (writing|moving)|Opening the|Can't open"
+    r"Failed (opening|trying to open)|(Replica bio thread: )?Write error|Error (writing|moving)|Opening the|Can't open"
     r"|Can't .*fork: |Background .*terminated by signal|Short write while|Fail to fsync|Can't persist AOF"
 )
 HANDSHAKE_FAILURE: Final = "Error accepting a client connection"
