@@ -50,8 +50,6 @@ WITHOUT_TLS = {
     "test_a_firewall_blocks_the_bus_of_one_node",
     "test_a_node_announces_a_port_on_which_it_does_not_listen",
     "test_the_error_of_a_server_that_cannot_start_is_quoted",
-    # Its wait for a Sentinel's final verdict reads a field that only a plain connection keeps.
-    "test_sentinels_without_a_majority_or_a_candidate_get_a_new_primary",
 }
 
 

@@ -132,9 +132,10 @@ def test_the_replication_user_gets_its_rights_on_every_server(stack, product, tm
 
 @mainly_on(VALKEY, REDIS)
 def test_each_setting_is_changed_once_and_with_a_value(stack, product, tmp_path):
-    primary = with_file(stack, product, tmp_path / "a", "maxmemory 4mb")
-    following = ["--maxmemory", "4mb", "--replicaof", "127.0.0.1", str(primary.port)]
-    replica = stack.enter_context(ServerProcess(product, [*QUICK, *following]))
+    primary = with_file(stack, product, tmp_path / "a", "maxmemory 4mb", "repl-backlog-size 10mb")
+    limits = ["--maxmemory", "4mb", "--repl-backlog-size", "10mb"]  # that backlog is Valkey's default
+    following = ["--replicaof", "127.0.0.1", str(primary.port)]
+    replica = stack.enter_context(ServerProcess(product, [*QUICK, *limits, *following]))
     replica.wait_for_info(master_link_status="up")
 
     def is_full():
@@ -154,7 +155,7 @@ def test_each_setting_is_changed_once_and_with_a_value(stack, product, tmp_path)
     assert not is_full()
 
 
-@mainly_on(REDIS, VALKEY)
+@pytest.mark.parametrize("product", [REDIS, VALKEY])
 def test_a_limit_for_file_sizes_on_a_replica_is_named(stack, product):
     primary, replica = (
         stack.enter_context(ServerProcess(product, [*QUICK, "--rdbcompression", "no"])) for _ in "ab"

@@ -24,9 +24,14 @@ def stays_down(state: dict[str, str]) -> bool:
     """Whether a Sentinel's verdict on a dead server is final.
 
     It counts from the last reply until it tries to reconnect, and then anew from the PING of that attempt. With a
-    down-after period shorter than the ping period, `s_down` therefore comes, goes and comes again.
+    down-after period shorter than the ping period, `s_down` therefore comes, goes and comes again. With TLS, the
+    attempt can fail before a PING is sent; the verdict is then final after two ping periods.
     """
-    return "s_down" in state["flags"] and int(state["last-ping-sent"]) > int(state["down-after-milliseconds"])
+    if "s_down" not in state["flags"]:
+        return False
+    if waited_ms := int(state["last-ping-sent"]):
+        return waited_ms > int(state["down-after-milliseconds"])
+    return int(state["s-down-time"]) > 2000
 
 
 class SentinelProcess(ServerProcess):
