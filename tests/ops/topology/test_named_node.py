@@ -12,6 +12,7 @@ from gossamer.ops.common.session import Session
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.restore.run import ServerRestore
+from gossamer.ops.standby.upkeep import Upkeep
 from gossamer.ops.topology.failover_check import FailoverCheck
 from support.servers import ServerProcess, wait_until
 from support.systems.clusters import ClusterOfProcesses
@@ -355,3 +356,26 @@ def test_a_pair_waits_if_the_only_server_of_a_site_is_gone(play, fate, role):
         assert list(user_data(scene.other_side)) == [(0, b"before")]
 
     play(use, Single, fate)
+
+
+def test_a_pair_writes_no_report_into_a_server_that_has_replaced_the_active_one(play):
+    def use(scene, _, monkeypatch):
+        report, has_ended = Upkeep.report, runtime.new_event()
+
+        def report_after_change(upkeep):
+            """The change falls between the check of the site's records and the report."""
+            monkeypatch.setattr(Upkeep, "report", report)
+            scene.change()
+            try:
+                report(upkeep)
+            finally:
+                has_ended.set()
+
+        with Run(scene.named, scene.other_side) as run:
+            run.wait_for("follows")
+            scene.copies(scene.named, scene.other_side, "before")
+            monkeypatch.setattr(Upkeep, "report", report_after_change)
+            assert has_ended.wait(WAIT_S)
+            scene.wait_for(lambda: any("is another server" in line for line in run.lines))
+
+    play(use, Single, "replaced")

@@ -343,6 +343,14 @@ class Site:
             self.check_owner()
         return connection
 
+    def connect_reporter(self, address: Address, access: Access) -> Connection:
+        """A fenced connection to a site that has its role. Without that, another server may have taken the address."""
+        connection = self.connect_fenced(address, access)
+        if not self.had_state:
+            connection.close()
+            raise DataError("it has no record of its role")
+        return connection
+
     def connect_writer(self, address: Address, access: Access) -> Connection:
         """A fenced connection that may write while applications may not."""
         if (state := self.state) and state.role == ACTIVE:  # it would bring back the user that `open` deletes

@@ -78,7 +78,7 @@ class Upkeep:
         self.copy, self.findings = copy, copy.findings
         self.active, self.standby = copy.pair.active, copy.pair.standby
         self.audit_s = self.settings_s = self.stored_s = 0.0
-        self.reporting = copy.router(self.active, self.active.connect_fenced)
+        self.reporting = copy.router(self.active, self.active.connect_reporter)
         self.rates: WriteRates | None = None
         self.reporter: object = None  # the client ID in the active site's record
         # The report that was last stored there, with the offsets of the last writes at that time.
