@@ -157,6 +157,16 @@ def has_loaded_nothing(info: Info) -> bool:
     return loaded == 0
 
 
+def has_begun_empty(report: ShardReport) -> bool:
+    """Whether the server that began a shard's history had no key then.
+
+    A full sync rewrites an AOF. So a replica that still has its first one is a former primary, and the only server
+    that shows this after a failover.
+    """
+    former = [i for i in report.replicas if i.get("aof_enabled") == "1" and i.number("aof_rewrites") == 0]
+    return any(map(has_loaded_nothing, [report.foremost(), *former]))
+
+
 def has_new_history(report: ShardReport, known: dict[str, int], state: State) -> bool:
     """Whether a shard's data goes back to a server's start since `state`, rather than to `state` itself."""
     info, identifiers = report.foremost(), state.backup.identifiers
@@ -200,7 +210,7 @@ def events_since(
         if not known or not report.slots():  # flushing a shard without slots is a usual step of its removal
             continue
         event = flush_since(report, known, elapsed_ms)
-        if is_any_ended and has_new_history(report, known, latest) and has_loaded_nothing(report.foremost()):
+        if is_any_ended and has_new_history(report, known, latest) and has_begun_empty(report):
             event = Event.EMPTY_START
         elif event is Event.FLUSH and has_one_database:
             event = Event.FLUSH_ALL
