@@ -492,7 +492,7 @@ SUITES: Final = {
         only(f"{SUITE} GOSSAMER_TEST_REALISTIC=1"),
         small=[],  # the rest of CI
         full=[*TIER_SLICES, "TIER=interpreted MODE=interpreted SEED={seed}"],
-        size="the whole suite",
+        size="the whole suite; its year of backups on real servers has daily ones for eight weeks",
         minutes=30,
     ),
     "test-interpreted": Campaign(

@@ -105,7 +105,8 @@ def test_a_year_with_maintenance_and_disasters_on_random_days(operator, name):
         assert len(operator.backups()) <= 8
         if disasters and operator.day >= min(disasters):
             survive_disaster(operator, system, rng, disasters.pop(min(disasters)))
-        operator.day += 0 if Size.is_full else 13  # the small size has a backup a fortnight
+        # A real server takes a second for each backup, so most of the year has one a fortnight.
+        operator.day += 0 if Size.is_full and operator.day < 56 else 13
     assert not disasters
 
 
@@ -126,6 +127,37 @@ def test_a_queue_that_drains_around_failovers_or_an_upgrade_only_pins(operator, 
         assert "is pinned: the key count of the source fell from 505 to 5;" in operator.output
         operator.check_healthy(system)
         assert operator.restored(full) == wanted
+
+
+def test_a_group_that_has_lost_its_disks_counts_as_emptied_after_a_failover(operator):
+    system = Grouped(operator.stack)
+    system.hold("user", 60)
+    full = operator.back_up(system)
+    system.lose_data()
+    system.fail_over()
+    operator.back_up(system, 3)
+    assert str(full) in operator.output and operator.restored(operator.store) is None
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+@pytest.mark.parametrize("kind", ["gossamer", "redis-server-8.8", "valkey-server-9"])
+def test_a_former_primary_shows_whether_it_started_without_its_aof(operator, kind, is_lost):
+    """If not, clients had deleted the keys."""
+    system = Replicated(operator.stack, kind, size=2)
+    for server in system.shards[0]:
+        server.arguments += ["--appendonly", "yes"]
+    system.restart(system.shards[0])
+    system.hold("job", 500)
+    operator.back_up(system)
+    primary = system.shards[0][0]
+    if not is_lost:
+        system.hold("job", 0)
+    primary.terminate()
+    if is_lost:
+        shutil.rmtree(primary.directory / "appendonlydir")
+    primary.start()
+    system.fail_over()
+    operator.back_up(system, 3 if is_lost else 0)
 
 
 @pytest.mark.usefixtures("mainly_simulated")
