@@ -3,7 +3,7 @@
 import os
 import subprocess
 import sys
-from collections import deque
+from collections import Counter, deque
 from pathlib import Path
 
 import pytest
@@ -104,3 +104,20 @@ def test_no_two_workers_get_the_same_port(monkeypatch):
         monkeypatch.setattr(servers, "GIVEN", deque())
         given += [servers.free_port(), servers.free_port()]
     assert sorted(given) == list(range(13000, 13024))
+
+
+def test_the_slow_cases_beyond_a_sample_run_once_each_in_several_processes(tmp_path):
+    text = """
+import os, pytest
+
+@pytest.mark.slow
+@pytest.mark.sample(2)
+@pytest.mark.parametrize("case", range(6))
+def test_case(case):
+    with open("cases", "a") as cases:
+        print(case, os.getpid(), file=cases)
+"""
+    assert run(tmp_path, test_cases=text).returncode == 0
+    lines = sorted(line.split() for line in (tmp_path / "cases").read_text().splitlines())
+    assert [int(case) for case, _ in lines] == [*range(6)]
+    assert list(Counter(pid for _, pid in lines).values()) == [2, 3, 1]

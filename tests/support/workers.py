@@ -13,7 +13,7 @@ import atexit
 import multiprocessing
 import os
 import warnings
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
@@ -22,6 +22,8 @@ from multiprocessing.connection import Connection, wait
 import pytest
 
 FILE_DONE = 75  # an exit status that neither pytest nor Python gives
+SLOW = ("slow", "processes", "peers")  # markers
+CASES_AT_ONCE = 3
 
 
 class Hooks:
@@ -31,12 +33,20 @@ class Hooks:
 
 
 class FileQueue:
-    """The tests, by file. Each file is taken by one of the processes that share the queue."""
+    """The tests, by file. Each file is taken by one of the processes that share the queue.
+
+    The slow cases beyond a function's sample are taken a few at a time, or one worker would run them for half an hour.
+    """
 
     def __init__(self, items: list[pytest.Item]) -> None:
-        by_file = defaultdict(list)
+        by_file, cases = defaultdict(list), Counter()
         for item in items:
-            by_file[item.path].append(item)
+            function, part = item.nodeid.partition("[")[0], None
+            if (sample := item.get_closest_marker("sample")) and any(map(item.get_closest_marker, SLOW)):
+                if (surplus := cases[function] - sample.args[0]) >= 0:
+                    part = function, surplus // CASES_AT_ONCE
+                cases[function] += 1
+            by_file[item.path, part].append(item)
         self.files = list(by_file.values())
         self.taken = multiprocessing.get_context("fork").Value("i", 0)
 
