@@ -164,7 +164,6 @@ def simulators():
         run_simulation(kind, 1)
 
 
-@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("drive", [sentinels, quorum, group, cluster, simulators])
 def test_servers_in_this_process_leak_no_cycle(drive):

@@ -202,6 +202,7 @@ class GroupNode(GroupHooks):
         self.watch.publications = []
         self.sharing.leader = None
         self.new_links = []
+        self.on_decisions = None
 
     # -- each tick and each loop iteration ----------------------------------------------------------------
 
