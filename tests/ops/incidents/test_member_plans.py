@@ -1,5 +1,6 @@
 """The doctor's plans for quorums, and for nodes that have left a cluster. Each alternative is followed."""
 
+import re
 import shutil
 
 import pytest
@@ -261,23 +262,34 @@ def test_a_node_of_another_cluster_is_forgotten(world, name):
     assert (len(table_of(cluster.servers[0])), len(table_of(node))) == (4, 2)
 
 
-@pytest.mark.parametrize("replica_has_keys", [False, True])
-def test_fix_names_the_slots_of_a_departed_primary_if_its_replica_is_empty(world, replica_has_keys):
+@pytest.mark.parametrize("replica_is", ["empty", "full", "gone"])
+def test_the_advice_of_fix_for_a_departed_primary_brings_its_keys_back(world, replica_is):
     cluster = fill(cluster_of(world, "a0 a1, b0 b1, c0"), OURS)
     other = fill(Cluster(world, [SLOT_COUNT], 0, "other-"), THEIRS)
-    node, replica = cluster.shards[0]
-    if replica_has_keys:
+    (node, replica), seed, flag = cluster.shards[0], world.servers["b0"], ""
+    world.succeed(f"backup {seed} STORE")
+    if replica_is == "full":
         replica.value("CONFIG", "SET", "masterauth", "wrong")
         replica.value("CLIENT", "KILL", "TYPE", "master")
+    elif replica_is == "gone":
+        world.succeed(f"cluster del-node {seed} {replica.id} --yes")
+        cluster.servers.remove(replica)
+        flag = "--fix-with-unreachable-primaries"
+    cluster.servers.remove(node)
     node.value("FLUSHALL")
     node.value("CLUSTER", "RESET", "SOFT")
     node.value("CLUSTER", "MEET", HOST, other.servers[0].port)
     world.sleep(3)
-    output = str(world.succeed(f"cluster fix {world.servers['b0']} --yes"))
-    assert "has left the cluster" in output
-    assert ("--slots 0-5461" in output) != replica_has_keys
-    assert replica.value("ROLE")[0] == b"master"
-    assert replica.value("DBSIZE") == (len(OURS) if replica_has_keys else 0)
+    output = str(world.succeed(f"cluster fix {seed} --yes {flag}"))
+    assert ("--slots 0-5461" in output) == (replica_is != "full")
+    if replica_is != "gone":
+        assert "has left the cluster" in output and replica.value("ROLE")[0] == b"master"
+        assert replica.value("DBSIZE") == (len(OURS) if replica_is == "full" else 0)
+    for command in re.findall(r"(?m)^    gossamer (.*)", output):
+        world.succeed(command, "yes\n")
+    assert [cluster.call("GET", key) for key in OURS] == [key.encode() for key in OURS]
+    assert other.servers[0].value("DBSIZE") == len(THEIRS)
+    world.succeed(f"backup {seed} STORE")
 
 
 def test_fix_replaces_no_primary_that_still_serves_its_slots_from_another_cluster(world):

@@ -73,11 +73,25 @@ def run_fix(
         session.document["actions"] = fixer.actions
         try:
             status = repair(fixer, search_multiple_owners)
+            if status == 0 and not session.options.dry_run:
+                report_departed(session, view)
         finally:
             fixer.lost_slots.report()  # also after a failure: the next run may not find the journal
         if status == 0:
             fixer.lost_slots.journal.end()
         return status
+
+
+def report_departed(session: Session, view: ClusterView) -> None:
+    """Such a primary still answers pings, so the tools that read or write keys take it for a shard, and stop."""
+    for node in view.absent:
+        if node.node_id in view.departed_ids and node.role == "primary":
+            command = tool_command("cluster forget", view.members[0], node.node_id)
+            session.print_line(
+                f"*** {node.address} is in another cluster, but this one still lists it. "
+                "Backups and restores fail until you remove it:"
+            )
+            session.print_line(f"    {session.printer.line(command)}")
 
 
 def repair(fixer: Fixer, search_multiple_owners: bool) -> int:
