@@ -148,7 +148,7 @@ def test_a_former_primary_shows_whether_it_started_without_its_aof(operator, kin
         server.arguments += ["--appendonly", "yes"]
     system.restart(system.shards[0])
     system.hold("job", 500)
-    operator.back_up(system)
+    full, wanted = operator.back_up(system), system.content()
     primary = system.shards[0][0]
     if not is_lost:
         system.hold("job", 0)
@@ -158,6 +158,8 @@ def test_a_former_primary_shows_whether_it_started_without_its_aof(operator, kin
     primary.start()
     system.fail_over()
     operator.back_up(system, 3 if is_lost else 0)
+    assert operator.restored(operator.store) == (None if is_lost else {})
+    assert operator.restored(full) == wanted
 
 
 @pytest.mark.usefixtures("mainly_simulated")
