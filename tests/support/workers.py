@@ -1,8 +1,8 @@
 """A pytest plugin that collects the tests once, and then runs them in forked processes: `--workers N`.
 
 It replaces pytest-xdist on Linux, because each worker of xdist collects all tests again. A worker takes one file at a
-time and runs it in a new process, so that no result depends on the threads, garbage or patches of an earlier file.
-That process sends its reports to the main process, which alone prints.
+time, or a few of its slow cases, and runs it in a new process, so that no result depends on the threads, garbage or
+patches of an earlier file. That process sends its reports to the main process, which alone prints.
 
 Invariant: the run fails if a process ends before it has reported all tests that it took.
 """
@@ -21,8 +21,9 @@ from multiprocessing.connection import Connection, wait
 
 import pytest
 
+from support.tiers import NOT_QUICK, markers_of
+
 FILE_DONE = 75  # an exit status that neither pytest nor Python gives
-SLOW = ("slow", "processes", "peers")  # markers
 CASES_AT_ONCE = 3
 
 
@@ -42,7 +43,7 @@ class FileQueue:
         by_file, cases = defaultdict(list), Counter()
         for item in items:
             function, part = item.nodeid.partition("[")[0], None
-            if (sample := item.get_closest_marker("sample")) and any(map(item.get_closest_marker, SLOW)):
+            if (sample := item.get_closest_marker("sample")) and markers_of(item) & NOT_QUICK:
                 if (surplus := cases[function] - sample.args[0]) >= 0:
                     part = function, surplus // CASES_AT_ONCE
                 cases[function] += 1
