@@ -250,6 +250,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
     state = core.state
     nodes = state.nodes
     reports_count: bool = sender.is_primary() or quorum.has_vote(state, sender)
+    may_have_left: bool = sender.knows_me and sender.inbound is None  # for another cluster
     latest_ms: i64 = core.now_ms + FUTURE_MS
     entries = message.gossip
     position: i64 = 0
@@ -258,7 +259,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
         flags: i64 = u16(entries, position + FLAGS_AT)
         node = nodes.get(node_id)
         if node is None:
-            if flags & NO_ADDRESS == 0 and not membership.is_forgotten(core, node_id):
+            if flags & NO_ADDRESS == 0 and not may_have_left and not membership.is_forgotten(core, node_id):
                 membership.add_from_gossip(core, entry_at(entries, position))
         elif flags & (FAILED | PFAIL):
             if reports_count and node.flags & MYSELF == 0:

@@ -295,14 +295,14 @@ class Cluster:
                     core.close_link(link)
 
     def greeting(self, node: Node) -> i64:
-        """PING, or MEET for a member that has never connected to this node, and so may not know it.
+        """PING, or MEET for a member that has not connected to this node since their handshake, and may not know it.
 
         A member that connected once but has stopped gets no MEET: it may have run CLUSTER FORGET, which a MEET would
         undo.
         """
-        if not node.knows_me and self.core.now_ms - node.created_ms > membership.handshake_ms(self.core) * 2:
-            return MEET
-        return PING
+        if node.knows_me or node.is_from_gossip:
+            return PING
+        return MEET if self.core.now_ms - node.created_ms > membership.handshake_ms(self.core) * 2 else PING
 
     # -- links --------------------------------------------------------------------------------------------
 

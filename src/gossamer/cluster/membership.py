@@ -6,6 +6,10 @@
 
 If a handshake failed on one side only, just one of the two nodes would know the other. So a member that does
 not connect back is sent MEET again.
+
+A member that was reset and has joined another cluster still answers pings, and gossips about that cluster. Merging
+the two would lose keys. So no node is learned from a member that no longer connects. Redis does learn such nodes, and
+gossips about them, so a node that is known only by gossip gets no MEET.
 """
 
 from __future__ import annotations
@@ -115,6 +119,7 @@ def add_from_gossip(core: Core, entry: GossipEntry) -> None:
     node.port = entry.port
     node.bus_port = entry.bus_port
     node.plain_port = entry.plain_port
+    node.is_from_gossip = True
     core.state.add(node)
     core.is_outdated = True
 

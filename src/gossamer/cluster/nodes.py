@@ -132,6 +132,7 @@ class Node:
         self.inbound: Link | None = None  # the link that the other node opened
         self.is_meet_repeated: bool = False  # CLUSTER MEET was repeated during this handshake
         self.knows_me: bool = False  # it has opened a link to this node, now or before
+        self.is_from_gossip: bool = False  # another member has introduced it
         self.data_received_ms: i64 = 0
         self.failed_ms: i64 = 0  # when it was marked as failed
         self.is_unannounced_failure: bool = False  # this node has marked it, and no FAIL has told the others
