@@ -280,7 +280,7 @@ def test_the_advice_of_fix_for_a_departed_primary_brings_its_keys_back(world, re
     node.value("CLUSTER", "RESET", "SOFT")
     node.value("CLUSTER", "MEET", HOST, other.servers[0].port)
     world.sleep(3)
-    output = str(world.succeed(f"cluster fix {seed} --yes {flag}"))
+    output = world.succeed(f"cluster fix {seed} --yes {flag}").text
     assert ("--slots 0-5461" in output) == (replica_is != "full")
     if replica_is != "gone":
         assert "has left the cluster" in output and replica.value("ROLE")[0] == b"master"
@@ -310,3 +310,47 @@ def test_fix_replaces_no_primary_that_still_serves_its_slots_from_another_cluste
     world.sleep(1)
     world.succeed(command)
     assert world.until(lambda: cluster.call("GET", OURS[0]) == b"later")
+
+
+@pytest.mark.parametrize("sizes", [[SLOT_COUNT], [5461, 5462, 5461]])
+def test_a_flushed_primary_in_another_cluster_mixes_neither_the_nodes_nor_the_keys(world, sizes):
+    cluster = fill(Cluster(world, appendonly="yes"), OURS)
+    other = fill(Cluster(world, sizes, 0, "other-"), THEIRS)
+    cluster.servers.remove(node := cluster.shards[0][0])
+    node.value("FLUSHALL")
+    node.value("CLUSTER", "RESET", "SOFT")
+    node.value("CLUSTER", "MEET", HOST, other.servers[0].port)
+    world.sleep(10 * world.failure_s)
+    assert {len(table_of(each)) for each in cluster.servers} == {6}
+    assert {len(table_of(each)) for each in other.servers} == {len(sizes) + 1}
+    plan = world.run(f"doctor {cluster.shards[1][0]}").text
+    commands = re.findall(r"gossamer ((?:cluster|restore) .*)", plan.partition("Start here")[0])
+    assert "--undo-flush" in commands[-1]
+    for command in commands:
+        world.succeed(command, "yes\n")
+    assert [cluster.call("GET", key) for key in OURS] == [key.encode() for key in OURS]
+    assert sum(each.value("DBSIZE") for each in other.servers) == len(THEIRS)
+
+
+def test_a_listed_node_of_another_cluster_is_neither_met_nor_read_nor_written(world):
+    """A Redis node learns such a node from a member that has moved there. The last steps are those of the manual."""
+    cluster = fill(Cluster(world), OURS)
+    (stranger,) = fill(Cluster(world, [SLOT_COUNT], 0, "other-"), THEIRS).servers
+    seed, informant = cluster.shards[0]
+    seed.value("CLUSTER", "BUMPEPOCH")  # otherwise the stranger could win its slots
+    world.succeed(f"backup {seed} STORE")
+    informant.kill()
+    file = informant.directory / "nodes.conf"
+    file.write_text(
+        f"{stranger.id} {stranger}@{stranger.port + 10_000} master - 0 0 1 connected\n{file.read_text()}"
+    )
+    informant.start()
+    world.sleep(10 * world.failure_s)
+    assert (len(table_of(seed)), len(table_of(stranger))) == (7, 1)
+    for command in (f"backup {seed} STORE", f"restore STORE {seed} --slots 0-5460"):
+        run = world.run(command)
+        assert run.status == 1 and "another cluster" in str(run)
+    for member in cluster.servers:
+        member.value("CLUSTER", "FORGET", stranger.id)
+    assert f"complete: {len(OURS)} keys" in str(world.succeed(f"backup {seed} STORE"))
+    assert stranger.value("DBSIZE") == len(THEIRS)

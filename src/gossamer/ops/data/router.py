@@ -443,7 +443,9 @@ class SystemRouter(Router):
         self.adopt(system or discover(target, connect))
         self.failover_check = FailoverCheck(target, self.system, connect)
         shards = data_shards(self.system) if self.is_cluster() and system is None else []
-        in_parallel(lambda shard: own_entry(shard.primary, self.access, connect), shards, self.access)
+        in_parallel(
+            lambda shard: own_entry(shard.primary, self.system, self.access, connect), shards, self.access
+        )
 
     def adopt(self, system: System) -> None:
         check_coverage(system)

@@ -17,6 +17,7 @@ from gossamer.ops.common.discovery import (
     DiscoveredNode,
     Shard,
     System,
+    covered_slots,
     discover,
     listed_node,
 )
@@ -126,11 +127,29 @@ def has_other_history(replica: ReplicationStatus, primary: ReplicationStatus) ->
     )
 
 
-def own_entry(node: DiscoveredNode, access: Access, connect: Connect) -> DiscoveredNode | None:
-    """A cluster node as it sees itself; None if it is down. Raises DataError if another server has its address."""
+def refuse_stranger(connection: Connection, own: DiscoveredNode, system: System) -> None:
+    """Raise DataError if a node claims slots without knowing the owner that the cluster lists for them.
+
+    After a failover or a move, it knows that owner. But gossip can make a cluster list the nodes of another one.
+    """
+    claimed = covered_slots(own.slots)
+    for owner in (shard.primary for shard in system.shards if shard.primary.node_id != own.node_id):
+        if claimed & covered_slots(owner.slots) and listed_node(connection, owner.node_id) is None:
+            raise DataError(
+                f"{connection.address} claims slots of {owner.address}, and does not know that node: "
+                "the cluster lists a node that is outdated, or belongs to another cluster"
+            )
+
+
+def own_entry(
+    node: DiscoveredNode, system: System, access: Access, connect: Connect
+) -> DiscoveredNode | None:
+    """A cluster node as it sees itself; None if it is down. Raises DataError if it is not of this cluster."""
     try:
         with connect(node.address, access.untracked()) as connection:
             own = listed_node(connection, node.node_id)
+            if own is not None and own.slots != node.slots:
+                refuse_stranger(connection, own, system)
     except Unreachable:
         return None  # code that needs the node reports that, or waits for its replica
     if own is None:
@@ -202,7 +221,7 @@ class Layout:
 
     def ask(self, node: DiscoveredNode) -> int:
         """Update a primary from its own view. Returns its share of `imported`."""
-        own = own_entry(node, self.target.access, self.connect)
+        own = own_entry(node, self.system, self.target.access, self.connect)
         if own is not None and own.role == "primary":
             node.slots, node.migrating, node.importing = own.slots, own.migrating, own.importing
             node.config_epoch = own.config_epoch

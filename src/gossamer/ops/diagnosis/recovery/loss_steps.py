@@ -149,25 +149,25 @@ def aof_restore_step(
     )
 
 
-def snapshot_restore_step(node: NodeSample, settings: Info, databases: Collection[int]) -> Step:
+def snapshot_restore_step(node: NodeSample, settings: Info, target: str, databases: Collection[int]) -> Step:
     only = ["--db", *map(str, databases)] if len(databases) == 1 else []
     return Step(
         f"On the host of {node.address}, add the missing keys as its last snapshot has them",
-        restore_command(snapshot_path(settings), node.address, "--keys", "*", "--ttl", "keep", *only),
+        restore_command(snapshot_path(settings), target, "--keys", "*", "--ttl", "keep", *only),
         phase=REJOIN,
         condition=Condition("no-newer-backup", "Unless a backup is newer", (node.address,)),
     )
 
 
-def backup_restore_step(node: NodeSample, databases: Collection[int] = ()) -> Step:
+def backup_restore_step(node: NodeSample, target: str, databases: Collection[int] = ()) -> Step:
     """Without a selection, the restore would bring back the deleted keys of intact databases and shards too."""
     only = ["--db", *map(str, databases)] if len(databases) == 1 else []
     if node.slots:
         only += ["--slots", ",".join(f"{first}-{last}" for first, last in node.slots)]
     sources = "a backup, an older data directory or a disconnected replica"
     return Step(
-        f"Add them to {node.address}",
-        restore_command("SOURCE", node.address, "--keys", "*", "--ttl", "keep", *only),
+        f"Add them to {target}",
+        restore_command("SOURCE", target, "--keys", "*", "--ttl", "keep", *only),
         phase=REJOIN,
         condition=Condition("has-backup", f"If {sources} has the keys", (node.address,)),
     )

@@ -39,6 +39,7 @@ from gossamer.ops.diagnosis.server_view import RECENT_S, Server, command_text, d
 from gossamer.ops.diagnosis.steps import PREVENT, Step
 from gossamer.ops.diagnosis.window import WINDOW_S, Window
 from gossamer.ops.sampling.client_list import FLUSHES
+from gossamer.ops.sampling.cluster_views import cluster_view
 from gossamer.ops.sampling.samples import PRIMARY, NodeSample
 from gossamer.ops.sampling.setting_changes import all_settings
 
@@ -205,9 +206,10 @@ class ShardKeys:
 
     def recovery_steps(self, server: Server, loss: Loss) -> Iterator[Step]:
         node, settings = server.node, self.settings_of(server.node)
+        target = restore_target(server)
         if loss.kind == EMPTIED:  # its next snapshot may overwrite a file that it has ignored
             yield from loss_steps.keep_files_steps(node, settings, keeps_snapshot=True)
-            yield loss_steps.backup_restore_step(node)
+            yield loss_steps.backup_restore_step(node, target)
             yield Step(
                 "Give it an AOF on a volume that outlives it",
                 Task("add-persistence", node.address),
@@ -224,11 +226,20 @@ class ShardKeys:
         yield from loss_steps.keep_files_steps(node, settings, has_snapshot)
         yield from loss_steps.stop_deletion_steps(node, loss.kind == FLUSHED)
         if holder is not None and loss.kind == FLUSHED:
-            yield loss_steps.aof_restore_step(holder, self.settings_of(holder), node.address)
+            yield loss_steps.aof_restore_step(holder, self.settings_of(holder), target)
         elif has_snapshot and not loss_steps.has_aof(node):
-            yield loss_steps.snapshot_restore_step(node, settings, loss.databases)
+            yield loss_steps.snapshot_restore_step(node, settings, target, loss.databases)
         else:
-            yield loss_steps.backup_restore_step(node, loss.databases)
+            yield loss_steps.backup_restore_step(node, target, loss.databases)
+
+
+def restore_target(server: Server) -> str:
+    """The server's address, unless another node knows more of its cluster: it may have joined another one."""
+    node = server.node
+    if not (view := cluster_view(node)) or not view.unknown:
+        return node.address
+    views = [(each, cluster_view(each)) for each in server.window.latest.nodes if each.system == node.system]
+    return min((len(view.unknown), each.address) for each, view in [*views, (node, view)] if view)[1]
 
 
 def culprits(server: Server, loss: Loss) -> str:
