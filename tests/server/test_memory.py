@@ -86,17 +86,18 @@ def fill_with_lists(client, value: bytes) -> None:
 @pytest.mark.parametrize("diskless_load", ["disabled", "flush-before-load"])
 def test_a_full_sync_and_a_reload_need_no_room_for_the_data_that_they_replace(diskless_load: str) -> None:
     options = ("--repl-diskless-sync-delay", "0", "--repl-diskless-load", diskless_load)
+    timeout_s = 120 if compiled() else 600  # interpreted, these 90 MB take half a minute of CPU time
     with (
         start_gossamer("valkey:9.1", *options) as primary,
         start_gossamer("valkey:9.1", *options, "--safe-start-guard", "no") as replica,
-        primary.client(timeout_s=120) as writer,
-        replica.client(timeout_s=120) as client,
+        primary.client(timeout_s=timeout_s) as writer,
+        replica.client(timeout_s=timeout_s) as client,
     ):
         fill_with_lists(writer, b"new" * 1000)
         fill_with_lists(client, b"old" * 1000)
         limit = peak_bytes(replica) + figure(client, "used_memory") // 4
         client.call("REPLICAOF", "127.0.0.1", primary.port)
-        wait_until(lambda: client.info()["master_link_status"] == "up", 120, "the full sync")
+        wait_until(lambda: client.info()["master_link_status"] == "up", timeout_s, "the full sync")
         assert peak_bytes(replica) < limit
         assert not client.call("DEBUG", "RELOAD").is_error
         assert peak_bytes(replica) < limit
