@@ -184,16 +184,20 @@ def test_the_timeouts_of_seeds_do_not_add_up(monkeypatch):
 
 @pytest.mark.processes
 def test_the_monitors_user_cannot_read_passwords_and_is_denied_that_once(scene):
+    def alerts(reading):
+        """On a busy machine, the server does stall."""
+        return [alert.kind for alert in reading.alerts if alert.kind != "stalls"]
+
     _, _, name, *rules = run_tool(["acl", "stat"])[1].split()
     scene.do("ACL", "SETUSER", name, *rules, ">secret")
     target = parse_target(f"redis://{name}:secret@{scene.arguments[0]}")
     with closing(Feed(StatOptions([target], interval_s=0.01))) as feed:
         feed.monitor.timeout_s = 30
         readings = feed.readings()
-        assert not next(readings).alerts
+        assert not alerts(next(readings))
         scene.set(min_replicas_to_write=1)
-        reading = next(each for each in islice(readings, 3, None) if each.alerts)
-    assert [alert.kind for alert in reading.alerts] == ["min-replicas"] and "settings" in reading.unchecked
+        reading = next(filter(alerts, islice(readings, 3, None)))
+    assert alerts(reading) == ["min-replicas"] and "settings" in reading.unchecked
     assert "rejected_calls=1," in scene.admin.info("commandstats")["cmdstat_config|get"]
 
 
