@@ -17,6 +17,7 @@ MOVING = {
     "role-reported-time", "slave-repl-offset", "last-hello-message",
 }  # fmt: skip
 
+# The cases share their Sentinels, and any of them may run alone. So one that changes a setting also changes it back.
 SAME_REPLIES = [
     "PING", "PING hello", "ROLE", "GET a", "MULTI", "QUIT", "RESET", "EVAL x 0", "CONFIG GET port", "ACL WHOAMI",
     "ACL LIST", "ACL CAT", "PUBLISH a b", "PUBLISH __sentinel__:hello rubbish", "CLIENT GETNAME", "CLIENT NO-TOUCH on",
@@ -33,11 +34,12 @@ SAME_REPLIES = [
     "SENTINEL CONFIG GET *", "SENTINEL CONFIG GET announce-*", "SENTINEL CONFIG GET nothing", "SENTINEL CONFIG FOO x",
     "SENTINEL CONFIG SET announce-port x", "SENTINEL CONFIG SET resolve-hostnames maybe",
     "SENTINEL CONFIG SET nothing x",
-    "SENTINEL CONFIG SET announce-port 1", "SENTINEL CONFIG GET announce-port", "SENTINEL CONFIG SET announce-port 0",
+    "SENTINEL CONFIG SET announce-port 1; SENTINEL CONFIG GET announce-port; SENTINEL CONFIG SET announce-port 0",
     "SENTINEL CONFIG GET log* announce-ip announce-*", "SENTINEL CONFIG SET loglevel",
-    "SENTINEL CONFIG SET loglevel foo", "SENTINEL CONFIG SET loglevel verbose announce-port 5",
+    "SENTINEL CONFIG SET loglevel foo",
+    "SENTINEL CONFIG SET loglevel verbose announce-port 5; SENTINEL CONFIG SET loglevel notice announce-port 0",
     "SENTINEL CONFIG SET announce-port 6 nothing 1", "SENTINEL CONFIG SET announce-port 6 Announce-port 7",
-    "SENTINEL CONFIG SET announce-port 6 announce-ip", "SENTINEL CONFIG SET loglevel notice announce-port 0",
+    "SENTINEL CONFIG SET announce-port 6 announce-ip",
     "SENTINEL CONFIG GET Loglevel", "SENTINEL CONFIG GET", "SENTINEL CONFIG", "SENTINEL PRIMARY nobody",
     "SENTINEL GET-PRIMARY-ADDR-BY-NAME mymaster", "SENTINEL PRIMARIES x",
     "SENTINEL SET nobody quorum 1", "SENTINEL SET mymaster quorum 0", "SENTINEL SET mymaster quorum x",
@@ -46,8 +48,9 @@ SAME_REPLIES = [
     "SENTINEL SET mymaster failover-timeout -1", "SENTINEL SET mymaster parallel-syncs 0",
     "SENTINEL SET mymaster notification-script /bin/true", "SENTINEL SET mymaster client-reconfig-script /bin/true",
     "SENTINEL SET mymaster rename-command CONFIG", "SENTINEL SET mymaster auth-pass",
-    "SENTINEL SET mymaster parallel-syncs 2 failover-timeout 5000 auth-user u auth-pass p quorum 2",
-    "SENTINEL SET mymaster auth-pass \"\" auth-user \"\"", "SENTINEL SET mymaster master-reboot-down-after-period -1",
+    "SENTINEL SET mymaster parallel-syncs 2 failover-timeout 5000 auth-user u auth-pass p quorum 2; "
+    "SENTINEL SET mymaster auth-pass \"\" auth-user \"\"",
+    "SENTINEL SET mymaster master-reboot-down-after-period -1",
     "SENTINEL MONITOR a 127.0.0.1 1 0", "SENTINEL MONITOR a 127.0.0.1 x 1", "SENTINEL MONITOR a 127.0.0.1 1 x",
     "SENTINEL MONITOR a nosuch.invalid 1 1", "SENTINEL MONITOR mymaster 127.0.0.1 1 1",
     "SENTINEL MONITOR a 127.0.0.1 99999 1", "SENTINEL MONITOR a 127.0.0.1", "HELLO 4",
@@ -85,9 +88,9 @@ def steady(fields: dict[str, str]) -> list[tuple[str, str]]:
 @pytest.mark.sample(60)
 @pytest.mark.parametrize("line", SAME_REPLIES)
 def test_replies_are_the_same_to_the_byte(pair: SentinelGroup, line: str) -> None:
-    words = [word.strip('"') for word in line.format(port=pair.servers[0].port).split()]
-    ours, theirs = both(pair, *words)
-    assert ours == theirs
+    for command in line.format(port=pair.servers[0].port).split(";"):
+        ours, theirs = both(pair, *(word.strip('"') for word in command.split()))
+        assert ours == theirs, command
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
