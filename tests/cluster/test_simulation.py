@@ -34,7 +34,7 @@ def test_no_simulator_breaks_a_rule(all_cases: bool) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", [213, 1238, 2897, 3158, 4572, 6083, 6907, 7080, 9387, 771801343, 771803344, 771807810]
+    "seed", [213, 1238, 2897, 3158, 4572, 6083, 6907, 7080, 9387, 771801343, 771803344, 771807810, 739103369]
 )
 def test_a_simulator_that_once_broke_a_rule(seed: int) -> None:
     assert Run(seed).violations == []

@@ -76,6 +76,18 @@ class Client:
                 for other in island:
                     if other.state.myself.node_id in names if names else other.state.myself.slot_count:
                         self.reached[process.index, other.index] = simulator.now
+            if simulator.cuts:
+                self.record_late_pongs(island)
+
+    def record_late_pongs(self, island: list[Process]) -> None:
+        """A delayed PONG can arrive after a cut, and gossip then tells the other nodes on that side of its time."""
+        inside = [process.index for process in island]
+        for informant in island:
+            for sender, at in informant.last_pong_ms.items():
+                if sender not in inside:
+                    for index in inside:
+                        if self.reached.get((index, sender), at) < at:
+                            self.reached[index, sender] = at
 
     def alone_since(self, process: Process) -> int:
         """Since when a node has been unable to reach a majority of the voters; 0: it can.

@@ -23,7 +23,7 @@ from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, read_file
-from gossamer.cluster.wire import AUTH_ACK, Message
+from gossamer.cluster.wire import AUTH_ACK, PONG, Message
 from sim.cluster import costs
 from sim.cluster.data import EMPTY, Version, contains
 from sim.simulation import Crash, Timeline
@@ -77,6 +77,7 @@ class Process:
         self.forgotten = False  # the others have forgotten it; it keeps running
         self.life = 0
         self.last_packet_ms: dict[int, int] = {}  # by process: packets in flight still arrive after a cut
+        self.last_pong_ms: dict[int, int] = {}  # likewise, for the replies to its own PINGs
         self.inbox: list[
             tuple[Callable[..., None], tuple[Any, ...]]
         ] = []  # what arrives while it is stopped or busy
@@ -219,6 +220,8 @@ class Process:
             return
         other = wire.target if link is wire.link else wire.source
         self.last_packet_ms[other.index] = self.simulator.now
+        if message.kind == PONG and link is wire.link:
+            self.last_pong_ms[other.index] = self.simulator.now
         self.work(costs.READ_US)
         self.machine.on_message(link, message, self.simulator.now)
 
