@@ -17,7 +17,7 @@ MOVING = {
     "role-reported-time", "slave-repl-offset", "last-hello-message",
 }  # fmt: skip
 
-# The cases share their Sentinels, and any of them may run alone. So one that changes a setting also changes it back.
+# The cases share their Sentinels, and run in any selection. So one that changes a port or a login also changes it back.
 SAME_REPLIES = [
     "PING", "PING hello", "ROLE", "GET a", "MULTI", "QUIT", "RESET", "EVAL x 0", "CONFIG GET port", "ACL WHOAMI",
     "ACL LIST", "ACL CAT", "PUBLISH a b", "PUBLISH __sentinel__:hello rubbish", "CLIENT GETNAME", "CLIENT NO-TOUCH on",
