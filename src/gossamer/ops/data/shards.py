@@ -29,6 +29,7 @@ from gossamer.ops.common.reports import NO_INFO, Info
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.common.waiting import attempts
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.missed_failovers import with_missed_failovers
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.server_info import may_mix_databases
 from gossamer.ops.topology.tracking import tracked
@@ -184,12 +185,13 @@ def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access) ->
 
 
 def discover_source(target: Target, connect: Connect = Connection) -> System:
-    """Like `discover`, but a named replica without a link stands alone if its primary refuses us.
+    """Like `discover`, but with the failovers that the seed has missed.
 
-    A primary that restarted empty may have lost its users too, and the replica then has the only copy of the data.
+    A named replica without a link stands alone if its primary refuses us: a primary that restarted empty may have
+    lost its users too, and the replica then has the only copy of the data.
     """
     try:
-        return discover(target, connect)
+        return with_missed_failovers(discover(target, connect), target.access, connect)
     except Refused as error:
         if len(target.seeds) == 1 and error.address != target.seeds[0]:
             node = DiscoveredNode(target.seeds[0], "replica")
