@@ -1,5 +1,6 @@
 """The doctor's plans for quorums, and for nodes that have left a cluster. Each alternative is followed."""
 
+import itertools
 import re
 import shutil
 
@@ -13,7 +14,7 @@ from sim.tools.kit import KitWorld
 from sim.tools.scenario import Scenario
 from sim.tools.scenarios.failover import add_directive
 from sim.tools.scenarios.members import cluster_of
-from sim.tools.systems import QUORUM, Cluster, Group, Replicated, keys_in, table_of
+from sim.tools.systems import QUORUM, Cluster, Group, Replicated, keys_in, own_row, table_of
 from sim.tools.world import HOST
 
 pytestmark = pytest.mark.slow
@@ -332,20 +333,47 @@ def test_a_flushed_primary_in_another_cluster_mixes_neither_the_nodes_nor_the_ke
     assert sum(each.value("DBSIZE") for each in other.servers) == len(THEIRS)
 
 
-def test_a_listed_node_of_another_cluster_is_neither_met_nor_read_nor_written(world):
-    """A Redis node learns such a node from a member that has moved there. The last steps are those of the manual."""
+@pytest.mark.parametrize("source", ["snapshot", "backup"])
+def test_the_saved_keys_of_a_flushed_primary_in_another_cluster_return_to_its_former_cluster(world, source):
     cluster = fill(Cluster(world), OURS)
-    (stranger,) = fill(Cluster(world, [SLOT_COUNT], 0, "other-"), THEIRS).servers
-    seed, informant = cluster.shards[0]
-    seed.value("CLUSTER", "BUMPEPOCH")  # otherwise the stranger could win its slots
-    world.succeed(f"backup {seed} STORE")
+    other = fill(Cluster(world, [SLOT_COUNT], 0, "other-"), THEIRS)
+    node, seed = cluster.shards[0][0], cluster.shards[1][0]
+    if source == "backup":
+        world.succeed(f"backup {seed} SOURCE")
+    else:
+        node.value("SAVE")
+    cluster.servers.remove(node)
+    node.value("FLUSHDB")
+    node.value("CLUSTER", "RESET", "SOFT")
+    node.value("CLUSTER", "MEET", HOST, other.servers[0].port)
+    world.sleep(10 * world.failure_s)
+    plan = world.run(f"doctor {seed}").text
+    commands = re.findall(r"gossamer ((?:cluster|restore) .*)", plan.partition("Start here")[0])
+    assert ("SOURCE" in commands[-1]) == (source == "backup")
+    for command in commands:
+        world.succeed(command, "yes\n")
+    assert [cluster.call("GET", key) for key in OURS] == [key.encode() for key in OURS]
+    assert sum(each.value("DBSIZE") for each in other.servers) == len(THEIRS)
+
+
+def introduce(stranger, informant):
+    """A Redis node learns a node of another cluster from a member that has moved there, and passes it on."""
     informant.kill()
     file = informant.directory / "nodes.conf"
     file.write_text(
         f"{stranger.id} {stranger}@{stranger.port + 10_000} master - 0 0 1 connected\n{file.read_text()}"
     )
     informant.start()
-    world.sleep(10 * world.failure_s)
+    informant.world.sleep(10 * informant.world.failure_s)
+
+
+def test_a_listed_node_of_another_cluster_is_neither_met_nor_read_nor_written(world):
+    cluster = fill(Cluster(world), OURS)
+    (stranger,) = fill(Cluster(world, [SLOT_COUNT], 0, "other-"), THEIRS).servers
+    seed, informant = cluster.shards[0]
+    seed.value("CLUSTER", "BUMPEPOCH")  # otherwise the stranger could win its slots
+    world.succeed(f"backup {seed} STORE")
+    introduce(stranger, informant)
     assert (len(table_of(seed)), len(table_of(stranger))) == (7, 1)
     for command in (f"backup {seed} STORE", f"restore STORE {seed} --slots 0-5460"):
         run = world.run(command)
@@ -354,3 +382,24 @@ def test_a_listed_node_of_another_cluster_is_neither_met_nor_read_nor_written(wo
         member.value("CLUSTER", "FORGET", stranger.id)
     assert f"complete: {len(OURS)} keys" in str(world.succeed(f"backup {seed} STORE"))
     assert stranger.value("DBSIZE") == len(THEIRS)
+
+
+def test_the_manuals_steps_return_the_slots_that_another_cluster_has_won(world):
+    cluster = fill(Cluster(world), keys := [*OURS, *keys_in([6000, 12_000], 3)])
+    other = fill(Cluster(world, replicas=0, name="other-"), THEIRS)
+    stranger, seed = other.servers[0], cluster.shards[1][0]
+    world.succeed(f"backup {seed} STORE")
+    stranger.value("CLUSTER", "BUMPEPOCH")
+    introduce(stranger, cluster.shards[1][1])
+    assert [own_row(each).primary_id for each in cluster.shards[0]] == [stranger.id] * 2
+    for each in cluster.shards[0]:
+        each.kill()
+        cluster.servers.remove(each)
+    for member, foreign in itertools.product(cluster.servers, other.servers):
+        member.value("CLUSTER", "FORGET", foreign.id)
+    output = world.succeed(f"cluster fix {seed} --yes --fix-with-unreachable-primaries").text
+    for command in re.findall(r"(?m)^    gossamer (.*)", output):
+        world.succeed(command, "yes\n")
+    assert [cluster.call("GET", key) for key in keys] == [key.encode() for key in keys]
+    assert sum(shard[0].value("DBSIZE") for shard in cluster.shards[1:]) == len(keys)
+    assert sum(each.value("DBSIZE") for each in other.servers) == len(THEIRS)
