@@ -15,7 +15,7 @@ from campaigns.standby.contents import contents
 from campaigns.standby.ledger import Write, is_acknowledged
 from campaigns.standby.load import SLOTS_BETWEEN_TAGS, accepted_writes, write_once
 from campaigns.standby.rounds import Round
-from campaigns.standby.sites import ClusterSite, Site
+from campaigns.standby.sites import ClusterSite, GroupSite, Site
 from campaigns.standby.tools import Tool, is_following
 
 UNREPLICATED_S: Final = 1.0  # how far a replica in the same site may be behind when its primary crashes
@@ -262,18 +262,37 @@ def lose_site(round: Round, is_destroyed: bool = True, has_sleeper: bool = False
 
 
 def empty_site(round: Round) -> None:
-    """The active site returns without its data, and gets a new write. The standby must keep everything."""
-    old = round.active
+    """The active site returns without its data, and gets a new write. The standby must keep everything.
+
+    A group returns with a new identity. If it has a key before `run` sees it, it could be anyone's, so `run` exits,
+    and its service manager starts it again. The step chooses the order, which would otherwise depend on timing.
+    """
+    old, runs = round.active, list(round.runs)
+    is_group = isinstance(old, GroupSite)
+    is_seen_late = is_group and (len(runs) > 1 or round.rng.random() < 0.5)
     round.note(f"{old.name} crashes, and starts again without data")
+    earlier_lines = len(runs[0].lines)
     failed_s = time.time()
     old.crash()
     round.load.pause()
     round.load.avoided = old
+    for run in runs if is_seen_late else ():
+        run.send(signal.SIGSTOP)
     for node in old.servers:
         node.wipe()
     old.start()
     old.settle()
+    if is_group and not is_seen_late:
+        runs[0].wait_for_line("has come back without its data", first=earlier_lines)
     write_own_key(round, old)
+    if is_seen_late:
+        for run in runs:
+            run.send(signal.SIGCONT)
+        for run in runs:
+            assert run.wait() == 1 and "start the command again" in run.tail(), run.tail()
+        round.runs.clear()
+        round.start_runs()
+        round.wait(lambda: any("keeps its keys" in run.tail() for run in round.runs), "`run` to wait")
     time.sleep(round.options.outage_seconds)
     if is_following(status := round.status(round.standby, "--max-lag", round.options.outage_seconds)):
         round.report([f"the active site has lost its data, but the status is {status}"])

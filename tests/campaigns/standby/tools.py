@@ -97,10 +97,10 @@ class Tool:
     def tail(self) -> str:
         return " | ".join(line for _, line in self.lines[-4:])
 
-    def wait_for_line(self, text: str, timeout_s: float = WITHIN_S) -> None:
+    def wait_for_line(self, text: str, timeout_s: float = WITHIN_S, first: int = 0) -> None:
         def has_printed() -> bool:
             self.check_running()
-            return any(text in line for _, line in self.lines)
+            return any(text in line for _, line in self.lines[first:])
 
         wait_until(has_printed, timeout_s, f"{self.name} to print '{text}'", 0.05)
 

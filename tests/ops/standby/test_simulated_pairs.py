@@ -2,6 +2,7 @@
 
 import errno
 import re
+import shutil
 
 import pytest
 
@@ -12,7 +13,7 @@ from sim.tools import histories, sites
 from sim.tools.kit import KitWorld
 from sim.tools.scenarios.standby import Sites
 from sim.tools.sites import accepts_writes, keys_of
-from sim.tools.systems import Replicated
+from sim.tools.systems import Group, Replicated
 from support.tools.data_path import do
 from support.tools.standby_pairs import follow
 
@@ -357,3 +358,26 @@ def test_a_failover_of_the_standby_needs_a_decision_only_if_run_has_missed_it(is
 def test_keys_that_were_written_to_the_standby_during_a_failed_switchover_are_saved():
     faults = "forget:bb0@bb0 switched#1", "fill:ba0@iteration#23"
     histories.check("standby-clusters", *faults, seed=50006)
+
+
+def test_run_exits_for_a_wiped_group_that_has_new_keys_and_then_waits_for_a_decision(monkeypatch):
+    monkeypatch.setattr("gossamer.ops.common.stalls.GIVE_UP_S", 1.0)
+    with KitWorld() as world:
+        a, b = Group(world, name="a"), Replicated(world, 0, "b")
+        a.call("SET", "kept", 1)
+        run = follow(world, sites.name_of(a), b)
+        world.sleep(3)
+        run.is_frozen = True
+        for member in a.servers:
+            member.kill()
+            shutil.rmtree(member.directory)
+            member.directory.mkdir()
+        for member in a.servers:
+            member.configure(**a.settings_of(member)).start()
+        assert world.until(lambda: a.call("SET", "new", 1) == b"OK")
+        run.is_frozen = False
+        assert run.wait().status == 1 and "start the command again" in str(run)
+        assert world.start(f"standby run {sites.name_of(a)} {b}").wait_for_text("keeps its keys")
+        assert (keys_of(a), keys_of(b)) == ({"new"}, {"kept"})
+        world.succeed(f"standby promote {b}")
+        assert world.until(lambda: not accepts_writes(a)) and accepts_writes(b)
