@@ -298,3 +298,18 @@ def test_a_move_fails_with_a_restore_if_a_replica_that_never_followed_its_target
     result = check("rebalance-drain", *faults, seed=307701642)
     assert "[ERR] 127.0.0.1:7004 has replaced the target" in result.transcript
     assert "gossamer rdb split source.rdb" in result.transcript
+
+
+def test_the_keys_of_an_aborted_import_are_reported_as_outdated_if_their_node_replaces_the_target():
+    faults = "freeze:c0@a0 CLUSTER MIGRATESLOTS#1", "crash:c1@request#2"
+    assert "ADMITTED stale" in check("rebalance-drain", *faults, seed=198400342).transcript
+
+
+def test_the_doctor_ends_the_loop_that_follows_an_unsaved_failover_and_a_crash_during_config_set():
+    faults = "failover:s0@s1 CONFIG REWRITE#1", "kill:s1@iteration#80"
+    assert statuses(check("config-set", *faults, seed=198401120), "failover") == [0]
+
+
+def test_a_live_copy_that_is_killed_at_its_start_and_at_its_end_can_be_repeated():
+    result = check("departure-copy", "kill-tool@a0 SET#2", "kill-tool-after@request#9", seed=198401214)
+    assert statuses(result, "restore") == [137, 1, 137, 1, 0]

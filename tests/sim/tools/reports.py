@@ -56,6 +56,12 @@ def of_target(result):
 
 COUNTED_LOSS = [*of_target(r"have (?P<count>\d+) keys? fewer"), *of_target(r"may have lost keys\. Clients")]
 _, UNREPLICATED_KEYS = of_target("may have lost keys that")
+ABORTED_IMPORT = Wording(
+    rf"{NODE} has replaced the target .*?{SLOTS} may have lost keys\. .* aborted attempt may be outdated",
+    OUTDATED,
+    (TAKEOVER,),
+    keys_had_moved,
+)
 OLD_SNAPSHOT = Wording(rf"{NODE} has restarted from a snapshot while {SLOTS}", ANY, (CRASH,), move_had_begun)
 HIDDEN_KEYS = Wording(
     rf"(?P<count>\d+) keys? of {SLOTS} (was|were) hidden",
@@ -94,6 +100,7 @@ LOST_WRITES = Wording(
 OF_MOVES = [
     *COUNTED_LOSS,
     UNREPLICATED_KEYS,
+    ABORTED_IMPORT,
     OLD_SNAPSHOT,
     REPLACED_VALUES,
     REPLACED_SOURCE,

@@ -306,7 +306,8 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
         is_durable = has_aof(target) if is_first else bool(status_of(target).quorum.state)
         has_reverted = baseline.has_reverted(view, target)
         can_lose = is_old or has_reverted or (is_by_key and not is_durable)
-        can_lose = can_lose or baseline.has_missed_receiver(target, slots)
+        has_missed_move = baseline.has_missed_receiver(target, slots)
+        can_lose = can_lose or has_missed_move
         uncounted = set(slots) if can_lose and baseline.may_have_new_keys(view) else set()
         results = []
         if missing:
@@ -324,6 +325,8 @@ def losses(view: ClusterView, baseline: Baseline, moved: Collection[int], is_by_
         event = "restarted" if is_first or is_old else "replaced the target"
         text = f"{target} has {event} during the move, and slots {' Slots '.join(results)}"
         has_evidence = is_old or not (is_first or baseline.has_asked_for_handover(target))
+        if has_missed_move and uncounted and any(found.values()):
+            text += " Keys that it has from an aborted attempt may be outdated."
         if is_old and has_reverted:
             text += " If it has crashed, its other slots have also lost all writes since its snapshot."
         elif not has_evidence:

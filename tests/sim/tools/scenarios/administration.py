@@ -5,6 +5,7 @@ import shutil
 
 from gossamer.ops.admin import quorum
 from sim.simulation import edit
+from sim.tools.doctor import DoctorsOperator
 from sim.tools.histories import Case
 from sim.tools.model import Model
 from sim.tools.mutants import Mutant
@@ -141,6 +142,16 @@ class ConfigSet(Administration):
     def command(self):
         pairs = " ".join(f"{name} {value}" for name, value in self.wanted().items())
         return f"config set {self.everyone()} {pairs} --yes --wait {5 * self.world.failure_s} {self.options}"
+
+    def check(self):
+        if self.has_undone_failover():
+            DoctorsOperator(self, 1).repair()
+        super().check()
+
+    def has_undone_failover(self):
+        """Someone else's FAILOVER changes no file. So its new primary restarts as a replica, with or without a tool."""
+        is_planned = any(fault.kind == "failover" for fault in self.injector.caused)
+        return is_planned and self.injector.crashed == self.system.servers[1:] and not self.system.primary()
 
     def recover(self):
         super().recover()

@@ -69,6 +69,7 @@ class RestoreIntoLeavingNode(Scenario):
 
 class CopyIntoLeavingNode(RestoreIntoLeavingNode):
     name = "departure-copy"
+    rounds_of_advice = 4  # each kill takes two: to be told of --replace or to empty the target, and to do it
 
     def follow_advice(self, run):
         empty_if_asked(self.target, run)
