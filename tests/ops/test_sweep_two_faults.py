@@ -313,3 +313,55 @@ def test_the_doctor_ends_the_loop_that_follows_an_unsaved_failover_and_a_crash_d
 def test_a_live_copy_that_is_killed_at_its_start_and_at_its_end_can_be_repeated():
     result = check("departure-copy", "kill-tool@a0 SET#2", "kill-tool-after@request#9", seed=198401214)
     assert statuses(result, "restore") == [137, 1, 137, 1, 0]
+
+
+def test_fix_takes_the_handover_at_a_targets_shutdown_for_planned_although_another_node_has_failed():
+    faults = "isolate:a1@a0 CLUSTER SETSLOT MIGRATING#1", "restart:b0@iteration#23"
+    assert statuses(check("fix-open", *faults, seed=198500436), "cluster fix") == [1, 0]
+
+
+def test_the_full_sync_of_a_drained_source_is_no_evidence_that_its_target_has_crashed():
+    faults = "restart:c0@a0 CLUSTER SETSLOT NODE#1", "crash:c1@request#1"
+    assert statuses(check("rebalance-drain-keys", *faults, seed=198501803), "cluster rebalance") == [1, 0]
+
+
+def test_a_move_resumes_with_a_new_node_that_has_met_only_a_primary_that_is_gone():
+    result = check("move", "lose-reply@n0 CLUSTER MEET#1", "destroy:a0@request#2", seed=198501474)
+    assert "is not empty" not in result.transcript and statuses(result, "cluster move")[-1] == 0
+
+
+def test_a_live_copy_is_repeated_after_its_target_has_failed_over_and_the_new_primary_has_died():
+    result = check("follow", "failover:t0@t0 SET#1", "kill:t1@request#2", seed=198500537)
+    assert "compared 39 keys: equal" in result.transcript
+
+
+def test_sentinels_that_the_doctor_points_to_another_primary_get_its_password():
+    faults = "isolate:s2@sw0 SENTINEL FAILOVER#1", "kill:sw0@request#2"
+    assert " auth-pass " in check("doctor-no-sentinel-quorum", *faults, seed=198500423).transcript
+
+
+def test_a_standby_with_an_old_snapshot_is_promoted_after_the_active_site_has_lost_its_role_and_its_keys():
+    result = check(
+        "standby-outages", "forget:a0@b0 later-silent#1", "go-back:b0@iteration#953", seed=198501047
+    )
+    assert statuses(result, "standby promote") == statuses(result, "standby rejoin") == [0]
+
+
+def test_a_copy_into_a_cluster_that_is_killed_at_its_end_and_at_its_next_start_can_be_repeated():
+    faults = "kill-tool-after@ta0 DEL marker#1", "kill-tool-after@request#3"
+    assert statuses(check("follow-into-cluster", *faults, seed=198700116), "restore") == [137, 1, 137, 1, 0]
+
+
+def test_a_repeated_switchover_opens_a_group_that_has_failed_over_while_it_was_closed():
+    faults = "crash:a0@a0 after protect#1", "isolate:a0@request#1"
+    assert "switchover was undone" in check("standby-sentinel-group", *faults, seed=198700094).transcript
+
+
+def test_a_failover_has_succeeded_although_its_new_primary_freezes_just_afterwards():
+    result = check("failover", "lag:s0@s1 CONFIG REWRITE#1", "freeze:s2@iteration#9", seed=198700277)
+    assert statuses(result, "failover") == [0]
+
+
+def test_a_replica_that_has_missed_two_failovers_gets_the_writes_through_its_former_primary():
+    faults = "crash:s2@s2 logs Failover request received this server is#1", "kill:s1@iteration#59"
+    assert statuses(check("failover", *faults, seed=198600641), "failover") == [1, 1, 0, 0]

@@ -131,7 +131,7 @@ class DoctorsOperator(Operator):
     def type(self, command):
         if self.has_restored_later_copy(command) and self.step["condition"]:
             return True
-        known = self.scenario.placeholders()
+        known = {"SERVER_PASSWORD": self.world.password} | self.scenario.placeholders()
         if "NEW_NODE" in command:
             known["NEW_NODE"] = str(self.system.add_spare(f"new{len(self.world.servers)}"))
         words = shell_words(command, known)

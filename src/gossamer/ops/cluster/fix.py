@@ -290,9 +290,8 @@ class Fixer:
             for slot in slots & self.interrupted.slots():
                 if is_uncounted or sum(found.get(slot, 0) for found in counts) >= baseline.keys.get(slot, 0):
                     whole.add(slot)
-        self.mover.report_risks(
-            source_failovers(self.view, slots, baseline if baseline.shards else self.job.baseline)
-        )
+        baseline = baseline if baseline.shards else self.job.baseline
+        self.mover.report_risks(source_failovers(self.view, slots, baseline))
         self.mover.report_risks(target_failovers(self.view, slots - whole, baseline))
 
     def replace_lost_targets(self) -> None:

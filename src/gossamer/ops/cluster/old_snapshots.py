@@ -61,9 +61,12 @@ def loaded_keys(member: Member) -> int | None:
 def has_refused_replicas(view: ClusterView, primary: Member, baseline: Baseline) -> bool:
     """Whether the replicas that outlived its restart had another state. Redis 6 refuses them after any restart."""
     uptime_s = primary.info("server").number("uptime_in_seconds") or 0
+    # A drained source and its replicas join the target's shard, but have never had its history.
+    joined = {each for shard in baseline.shards.values() if primary.node_id not in shard for each in shard}
+    replicas = [each for each in view.replicas_of(primary.node_id) if each.node_id not in joined]
     survivors = [
         each
-        for each in view.replicas_of(primary.node_id)
+        for each in replicas
         if baseline.is_same_process(each)
         or (each.info("server").number("uptime_in_seconds") or 0) > uptime_s + 1
     ]

@@ -36,6 +36,7 @@ from gossamer.ops.cluster.members import (
     confirm_forgotten,
     forget_everywhere,
     has_joined,
+    is_in_other_cluster,
     refuse_now_needed,
     reset_removed,
 )
@@ -237,9 +238,17 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
     return report_plan(session, primaries, groups)
 
 
+def has_met_only_members(view: ClusterView, node: Member) -> bool:
+    """The cluster does not know such a node if the member that it met has died before passing that on."""
+    met = ids_in(node.known) - {node.node_id}
+    is_unattached = node.is_primary and not is_in_other_cluster(view, node)
+    return is_unattached and bool(met) and met <= ids_in(view.members[0].known)
+
+
 def check_newcomers(session: Session, view: ClusterView, new: Sequence[Member]) -> None:
     for member in new:
-        if member.databases() or member.me.slots or not (is_empty(member) or has_joined(view, member)):
+        can_join = is_empty(member) or has_joined(view, member) or has_met_only_members(view, member)
+        if member.databases() or member.me.slots or not can_join:
             raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         member.cluster_ids = view.members[0].cluster_ids
     problems = {problem for old in serving(view.members) for one in new if (problem := cannot_load(old, one))}

@@ -21,6 +21,7 @@ from sim.tools.histories import Case
 from sim.tools.model import SAVED, UNKNOWN, Model, Write
 from sim.tools.mutants import Mutant
 from sim.tools.scenario import Scenario
+from sim.tools.sites import set_replicaof
 from sim.tools.systems import SERVICE, Cluster, Group, Replicated, Sentinels, keys_in
 from sim.tools.world import HOST
 
@@ -83,6 +84,9 @@ class Copying(Scenario):
         for pair in self.last_primaries:  # or a restart would bring back the old role, with or without a tool
             for each in pair.answering() if server in pair.servers else ():
                 each.call("CONFIG", "REWRITE")
+                promoted = self.world.server_at(int(each.info().get("master_port", 0)))
+                if promoted in pair.servers[1:] and not promoted.is_running:  # a second fault came first
+                    set_replicaof(promoted, "")
 
     def settings(self, **more):
         return {"repl_diskless_sync_delay": 0, **more} if self.world.is_simulated else {}
@@ -250,6 +254,7 @@ class Follow(Copying):
     repeats = 1
     victims = ("s0", "s1", "t0", "t1")
     advised_options = ("(--replace) restarts", "again with (--replace --allow-shrink)")
+    rounds_of_advice = 4  # each kill takes two: to be told of --replace or to empty the target, and to do it
 
     def build(self):
         self.source, self.target = self.replicated("s"), self.replicated("t")

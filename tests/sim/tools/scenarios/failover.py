@@ -157,7 +157,11 @@ class Failover(Administration):
 
     def operate(self):
         super().operate()
-        if self.last.status == 0 and not self.has_server_fault() and self.primary() is not self.successor:
+        if self.last.status == 0 and any(str(each) not in self.last.text for each in self.injector.down):
+            self.system.allows_chains = True  # no server lists it, so it returns as the old primary's replica
+        if self.last.status or self.has_server_fault():
+            return
+        if self.primary() is not self.successor and not self.has_server_fault():  # one can come while we ask
             self.world.violate("goal", f"{self.successor.name} is not the primary")
 
     def has_server_fault(self):

@@ -309,7 +309,8 @@ class Sites(Scenario):
             known |= dict.fromkeys(SITE_PASSWORDS, self.world.password)
             for line in lines:
                 # A status knows only its own site's login, and asks the operator for that of the other.
-                other_login = self.login() if has_login(line) and PASSWORD_FILE not in line else []
+                is_asked = has_login(line) or any(fault.kind == "forget" for fault in self.injector.caused)
+                other_login = self.login() if is_asked and PASSWORD_FILE not in line else []
                 self.execute([*shell_words(line, known), *other_login])
         if (
             self.was_full
@@ -324,7 +325,8 @@ class Sites(Scenario):
     def recover(self):
         for _ in range(3):
             if self.last.status != 0:
-                if self.reach_health():
+                problems = self.reach_health()
+                if problems and not any("if that was killed, repeat it" in line for line in problems):
                     break
                 self.operate()
 
