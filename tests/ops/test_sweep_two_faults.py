@@ -332,7 +332,7 @@ def test_a_move_resumes_with_a_new_node_that_has_met_only_a_primary_that_is_gone
 
 def test_a_live_copy_is_repeated_after_its_target_has_failed_over_and_the_new_primary_has_died():
     result = check("follow", "failover:t0@t0 SET#1", "kill:t1@request#2", seed=198500537)
-    assert "compared 39 keys: equal" in result.transcript
+    assert statuses(result, "restore") == [1, 1, 0]
 
 
 def test_sentinels_that_the_doctor_points_to_another_primary_get_its_password():
@@ -365,3 +365,9 @@ def test_a_failover_has_succeeded_although_its_new_primary_freezes_just_afterwar
 def test_a_replica_that_has_missed_two_failovers_gets_the_writes_through_its_former_primary():
     faults = "crash:s2@s2 logs Failover request received this server is#1", "kill:s1@iteration#59"
     assert statuses(check("failover", *faults, seed=198600641), "failover") == [1, 1, 0, 0]
+
+
+def test_a_successor_that_has_crashed_yields_to_the_replaced_primary_that_returns_with_more_data():
+    faults = "freeze:a0@a0 CLUSTER SETSLOT MIGRATING#1", "crash:a1@iteration#898"
+    transcript = check("rebalance-drain-keys", *faults, seed=198700239).transcript
+    assert "> a0 CLUSTER SETSLOT NODE" in transcript and "ADMITTED" not in transcript

@@ -59,14 +59,14 @@ class Restart:
     def shard_peers(self) -> list[Node]:
         """This primary's replicas. Just after a failover, the former roles may still be listed.
 
-        A node that was expected at the start stays a peer while it is silent: this node may be the one that is cut off.
+        A silent node counts too. This node may be the one that is cut off, and a replaced primary has the writes that
+        its successor had not saved.
         """
         myself = self.core.state.myself
         peers = list(myself.replicas)
         for node in self.core.state.order:
             if node is not myself and node.shard_id == myself.shard_id != b"" and node.slot_count == 0:
-                is_absent: bool = is_suspect(node) and endpoint_of(node) not in self.safe_start.expected
-                if node.primary is not myself and not is_absent:
+                if node.primary is not myself:
                     peers.append(node)
         return peers
 

@@ -410,8 +410,7 @@ MUTANTS = [
     ),
     Mutant(
         "slots-successor-yields-to-the-failed-primary",
-        edit(Restart, "shard_peers", " and not is_absent", "")
-        + edit(SafeStart, "advance", "self.handle(WRITTEN)", "pass")
+        edit(SafeStart, "advance", "self.handle(WRITTEN)", "pass")
         + returning(SystemClusterBackend, "confirm_data", True)
         # The run after a report would delay the primary's return.
         + returning(Mover, "report_damage", None),
