@@ -157,12 +157,19 @@ class Failover(Administration):
 
     def operate(self):
         super().operate()
-        if self.last.status == 0 and any(str(each) not in self.last.text for each in self.injector.down):
-            self.system.allows_chains = True  # no server lists it, so it returns as the old primary's replica
+        if self.last.status == 0 and any(map(self.has_missed_two_failovers, self.injector.down)):
+            self.system.allows_chains = True  # it returns as the replica of the first one's primary
         if self.last.status or self.has_server_fault():
             return
         if self.primary() is not self.successor and not self.has_server_fault():  # one can come while we ask
             self.world.violate("goal", f"{self.successor.name} is not the primary")
+
+    def has_missed_two_failovers(self, server):
+        """The first has said how to start it. No server lists it afterwards, so the second cannot."""
+        was_named = any(
+            run.status == 0 and f"{server} does not answer" in run.text for run in self.world.runs
+        )
+        return was_named and str(server) not in self.last.text
 
     def has_server_fault(self):
         """After one, the system or another operator may rightly choose another primary."""

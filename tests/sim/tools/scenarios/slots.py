@@ -409,7 +409,7 @@ MUTANTS = [
         is_in_server=True,
     ),
     Mutant(
-        "slots-successor-yields-to-the-failed-primary",
+        "slots-successor-yields-after-its-first-write",
         edit(SafeStart, "advance", "self.handle(WRITTEN)", "pass")
         + returning(SystemClusterBackend, "confirm_data", True)
         # The run after a report would delay the primary's return.
